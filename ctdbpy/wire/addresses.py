@@ -13,7 +13,7 @@ from ipaddress import AddressValueError, IPv4Address, IPv6Address
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_entries
+from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_list, write_list
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.constants import UNKNOWN_PNN
 
@@ -137,13 +137,11 @@ class PublicIpList(Structure):
     ips: tuple[PublicIp, ...] = ()
 
     def write(self, writer: Writer) -> None:
-        writer.u32(len(self.ips), "num")
-        for ip in self.ips:
-            ip.write(writer)
+        write_list(writer, self.ips)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
-        return cls(read_entries(reader, PublicIp, reader.count(PublicIp.SIZE, "num")))
+        return cls(read_list(reader, PublicIp, PublicIp.SIZE))
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,13 +175,11 @@ class IfaceList(Structure):
     ifaces: tuple[Iface, ...] = ()
 
     def write(self, writer: Writer) -> None:
-        writer.u32(len(self.ifaces), "num")
-        for iface in self.ifaces:
-            iface.write(writer)
+        write_list(writer, self.ifaces)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
-        return cls(read_entries(reader, Iface, reader.count(Iface.SIZE, "num")))
+        return cls(read_list(reader, Iface, Iface.SIZE))
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,14 +229,12 @@ class TickleList(Structure):
 
     def write(self, writer: Writer) -> None:
         self.address.write(writer)
-        writer.u32(len(self.connections), "num")
-        for connection in self.connections:
-            connection.write(writer)
+        write_list(writer, self.connections)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
         address = SockAddr.read(reader)
-        return cls(address, read_entries(reader, Connection, reader.count(Connection.SIZE, "num")))
+        return cls(address, read_list(reader, Connection, Connection.SIZE))
 
 
 @lru_cache(maxsize=4096)

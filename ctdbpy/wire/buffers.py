@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, Protocol, Self, TypeVar
 
 from ctdbpy.errors import ProtocolError
@@ -192,12 +192,28 @@ class Readable(Protocol):
     def read(cls, reader: Reader) -> Self: ...
 
 
+class Writable(Protocol):
+    def write(self, writer: Writer) -> None: ...
+
+
 _T = TypeVar("_T", bound=Readable)
 
 
 def read_entries(reader: Reader, kind: type[_T], number: int) -> tuple[_T, ...]:
     """Read `number` entries back to back. The caller has checked that the data can hold them."""
     return tuple(kind.read(reader) for _ in range(number))
+
+
+def read_list(reader: Reader, kind: type[_T], size_min: int) -> tuple[_T, ...]:
+    """Read a 32-bit count, then that many entries of at least `size_min` bytes each."""
+    return read_entries(reader, kind, reader.count(size_min, "num"))
+
+
+def write_list(writer: Writer, entries: Sequence[Writable]) -> None:
+    """Write a 32-bit count, then the entries."""
+    writer.u32(len(entries), "num")
+    for entry in entries:
+        entry.write(writer)
 
 
 def decode_text(data: bytes) -> str:

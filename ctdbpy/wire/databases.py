@@ -10,7 +10,7 @@ import struct
 from dataclasses import dataclass
 from typing import ClassVar, Self
 
-from ctdbpy.wire.buffers import Reader, Writer, read_entries
+from ctdbpy.wire.buffers import Reader, Writer, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 from ctdbpy.wire.constants import LMASTER_ANY
 from ctdbpy.wire.records import RecordHeader
@@ -32,13 +32,11 @@ class DbIdMap(Structure):
     entries: tuple[DbIdEntry, ...] = ()
 
     def write(self, writer: Writer) -> None:
-        writer.u32(len(self.entries), "num")
-        for entry in self.entries:
-            entry.write(writer)
+        write_list(writer, self.entries)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
-        return cls(read_entries(reader, DbIdEntry, reader.count(DbIdEntry.SIZE, "num")))
+        return cls(read_list(reader, DbIdEntry, DbIdEntry.SIZE))
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ import struct
 from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
-from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries
+from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 
 #: `Silence.watchdog_ms` of a node that the answering one has not been linked with since it started.
@@ -86,10 +86,8 @@ class FenceStates(Structure):
     entries: tuple[FenceState, ...] = ()
 
     def write(self, writer: Writer) -> None:
-        writer.u32(len(self.entries), "num")
-        for entry in self.entries:
-            entry.write(writer)
+        write_list(writer, self.entries)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
-        return cls(read_entries(reader, FenceState, reader.count(FenceState.SIZE_MIN, "num")))
+        return cls(read_list(reader, FenceState, FenceState.SIZE_MIN))

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
 from ctdbpy.wire.addresses import SockAddr
-from ctdbpy.wire.buffers import Reader, Writer, read_entries
+from ctdbpy.wire.buffers import Reader, Writer, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 from ctdbpy.wire.constants import INVALID_GENERATION
 
@@ -82,13 +82,11 @@ class NodeMap(Structure):
     nodes: tuple[NodeEntry, ...] = ()
 
     def write(self, writer: Writer) -> None:
-        writer.u32(len(self.nodes), "num")
-        for node in self.nodes:
-            node.write(writer)
+        write_list(writer, self.nodes)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
-        return cls(read_entries(reader, NodeEntry, reader.count(NodeEntry.SIZE, "num")))
+        return cls(read_list(reader, NodeEntry, NodeEntry.SIZE))
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.addresses import Connection, SockAddr
-from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries
+from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 
 
@@ -35,13 +35,11 @@ class DbGenerations(Structure):
     entries: tuple[DbGeneration, ...] = ()
 
     def write(self, writer: Writer) -> None:
-        writer.u32(len(self.entries), "num")
-        for entry in self.entries:
-            entry.write(writer)
+        write_list(writer, self.entries)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
-        return cls(read_entries(reader, DbGeneration, reader.count(DbGeneration.SIZE, "num")))
+        return cls(read_list(reader, DbGeneration, DbGeneration.SIZE))
 
 
 #: Longest text of a reason, in bytes of UTF-8. The rest is cut off.
@@ -111,13 +109,11 @@ class Reasons(Structure):
     entries: tuple[Reason, ...] = ()
 
     def write(self, writer: Writer) -> None:
-        writer.u32(len(self.entries), "num")
-        for entry in self.entries:
-            entry.write(writer)
+        write_list(writer, self.entries)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
-        return cls(read_entries(reader, Reason, reader.count(Reason.SIZE_MIN, "num")))
+        return cls(read_list(reader, Reason, Reason.SIZE_MIN))
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,14 +180,12 @@ class NodeEvents(Structure):
 
     def write(self, writer: Writer) -> None:
         writer.u64(self.forgotten, "forgotten")
-        writer.u32(len(self.entries), "num")
-        for entry in self.entries:
-            entry.write(writer)
+        write_list(writer, self.entries)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
         forgotten = reader.u64("forgotten")
-        return cls(forgotten, read_entries(reader, NodeEvent, reader.count(NodeEvent.SIZE_MIN, "num")))
+        return cls(forgotten, read_list(reader, NodeEvent, NodeEvent.SIZE_MIN))
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,14 +221,12 @@ class Placements(Structure):
 
     def write(self, writer: Writer) -> None:
         writer.u32(int(self.is_news), "is_news")
-        writer.u32(len(self.entries), "num")
-        for entry in self.entries:
-            entry.write(writer)
+        write_list(writer, self.entries)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
         is_news = reader.u32("is_news")
-        return cls(bool(is_news), read_entries(reader, Placement, reader.count(Placement.SIZE_MIN, "num")))
+        return cls(bool(is_news), read_list(reader, Placement, Placement.SIZE_MIN))
 
 
 #: Most connections that are listed. Further ones are only counted.
@@ -250,14 +242,12 @@ class ServedConnections(Structure):
 
     def write(self, writer: Writer) -> None:
         writer.u32(self.count, "count")
-        writer.u32(len(self.first), "num")
-        for connection in self.first:
-            connection.write(writer)
+        write_list(writer, self.first)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
         count = reader.u32("count")
-        return cls(count, read_entries(reader, Connection, reader.count(Connection.SIZE, "num")))
+        return cls(count, read_list(reader, Connection, Connection.SIZE))
 
 
 #: Longest text about a configuration in one packet, in bytes of UTF-8.

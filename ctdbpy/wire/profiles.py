@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries
+from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries, write_list
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.own import reason_text
 
@@ -175,9 +175,7 @@ class Profiles(Structure):
     entries: tuple[Profile, ...] = ()
 
     def write(self, writer: Writer) -> None:
-        writer.u32(len(self.entries), "num")
-        for entry in self.entries:
-            entry.write(writer)
+        write_list(writer, self.entries)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
