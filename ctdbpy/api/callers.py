@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Decides who calls, and whether this caller may do what it asks for.
+"""Identifies a caller, and decides whether it may do what it asks for.
 
 On the Unix socket the caller is root. Over the network it has a certificate or a token that `ctdbctl api
 grant` has made. Grants are looked up anew after FRESH_S, so a revoked one soon ends.
@@ -65,7 +65,7 @@ class _Grants(Answer):
 
 
 class Callers:
-    """Everybody who is connected. `visitors` has those over the network, by their name on the Unix socket."""
+    """All connected callers. `visitors` has those over the network, by their name on the Unix socket."""
 
     def __init__(self, operations: Operations) -> None:
         self.visitors: dict[str, Visitor] = {}
@@ -94,7 +94,7 @@ class Callers:
         """The holder of a grant. Raises NoEntry."""
         found = (await self._known(FRESH_S)).get(mark)
         if found is None:
-            # It may have been granted just now. The wait also slows down who guesses.
+            # It may have been granted just now. The wait also slows down a caller that guesses tokens.
             await asyncio.sleep(_NEW_S)
             found = (await self._known(_NEW_S)).get(mark)
         if found is None or found.kind != kind:
@@ -123,7 +123,7 @@ class Callers:
                     found = await self._operations.run(_read_grants)
                 except ClientError:
                     if now_s - self._read_s >= _STALE_S:
-                        # Who has shown nothing yet learns no more than this.
+                        # The caller is not identified yet, so the error gives no details.
                         why = "cannot check credentials on this node now; ask another one, or try again"
                         raise NoDaemon(why) from None
                 else:

@@ -38,7 +38,7 @@ from ctdbpy.wire.records import db_id_of
 log = logging.getLogger("ctdbpy.api")
 audit = logging.getLogger("ctdbpy.api.audit")
 
-#: A message of a traverse is sent when it has so many records, or so many bytes.
+#: A message of a traverse is sent when it has this many records, or this many bytes.
 _BATCH: Final = 500
 _BATCH_BYTES: Final = 1 << 20
 _SHOWN_MAX: Final = 200

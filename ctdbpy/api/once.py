@@ -24,10 +24,10 @@ from ctdbpy.host.whole_files import replace_file
 
 log = logging.getLogger("ctdbpy.api")
 
-#: So many orders are remembered after their end. Their senders have given up long before the oldest is
+#: This many orders are remembered after their end. Their senders have given up long before the oldest is
 #: forgotten.
 ORDERS_MAX: Final = 10_000
-#: The notes are written anew if there are so many.
+#: The notes are written anew if there are this many.
 _LINES_MAX: Final = 4 * ORDERS_MAX
 
 
@@ -60,7 +60,7 @@ class Once:
     """Orders by sender and request id. notes: The file that outlives this process."""
 
     def __init__(self, notes: Path | None = None) -> None:
-        #: In the order of their begin.
+        #: The oldest first.
         self._orders: dict[_Key, _Order] = {}
         #: All that are carried out, also those without an id.
         self._running: set[asyncio.Future[bytes]] = set()
@@ -75,10 +75,10 @@ class Once:
     async def act(
         self, sender: str, request_id: str, content: bytes, deed: Callable[[], Awaitable[bytes]]
     ) -> bytes:
-        """Do the deed, or wait for the answer that it has had before, an error included.
+        """Carry out an order. A repeated order gets the answer, or the error, of the first one.
 
-        If the caller is cancelled, the deed goes on. Without an id it is a new one each time. content: The
-        whole request. Raises IdUsed if the id came with another one.
+        If the caller is cancelled, the order goes on. An order without an id is carried out each time.
+        content: The whole request. Raises IdUsed if the id came with another one.
         """
         key = (sender, request_id)
         mark = hashlib.sha256(content).hexdigest()
@@ -98,7 +98,7 @@ class Once:
         return order.answer
 
     async def finish(self, limit_s: float) -> None:
-        """Wait until what has begun has ended, or time is up."""
+        """Wait until all running orders have ended, or time is up."""
         if self._running:
             log.info("waiting for the end of %d changes", len(self._running))
             await asyncio.wait(self._running, timeout=limit_s)
@@ -131,7 +131,7 @@ class Once:
             self._forget_old()
 
     def _forget_old(self) -> None:
-        """Forget the oldest orders that have ended. What still runs must not begin a second time."""
+        """Forget the oldest orders that have ended. A running order must not begin a second time."""
         ended = len(self._orders) - ORDERS_MAX
         if ended > 0:
             for key in [key for key, order in self._orders.items() if order.running is None][:ended]:

@@ -36,19 +36,19 @@ from ctdbpy.errors import ClientError
 P = ParamSpec("P")
 R = TypeVar("R", bound=Answer)
 
-#: An answer to a question is given to everybody who asks the same within this time. So the daemon has as
+#: Callers that ask the same question within this time share one answer. So the daemon has as
 #: much work with a thousand callers as with one.
 FRESH_S: Final = 0.1
-#: So many questions are asked at the same time, and so many more may wait.
+#: This many questions are asked at the same time, and this many more may wait.
 _QUESTIONS_MAX: Final = 8
 _WAITING_MAX: Final = 500
-#: So many changes can be under way. One more is refused: if it waited, it would act long after its sender has
-#: given up.
+#: This many changes can be under way. One more is refused: if it waited, it would act long after its sender
+#: has given up.
 CHANGES_MAX: Final = 32
 
 
 class Busy(NotBegun):
-    """Too much is under way."""
+    """Too many questions or changes are under way."""
 
 
 class NotConnected(NotBegun, NoDaemon):
@@ -76,7 +76,7 @@ class Operations:
         self._changes = ThreadPoolExecutor(CHANGES_MAX, "change")
         self._changing = 0
         self._last_run = LastRun()
-        #: By question: its answer, and when that was there. Infinity while it is under way.
+        #: By question: its answer, and when that arrived. Infinity while it is under way.
         self._answers: dict[object, tuple[asyncio.Future[Any], float]] = {}
         self._history: History | None = None
         self._collecting: asyncio.Task[None] | None = None
@@ -150,14 +150,14 @@ class Operations:
 
     def _changed(self, done: asyncio.Future[Any]) -> None:
         self._changing -= 1
-        # What was asked before this change has ended may be wrong now. Who asks later gets a new answer.
+        # Answers from before the end of this change may be wrong now, so later callers get new ones.
         self._answers.clear()
         # If the caller is cancelled, nobody else looks at an error.
         if not done.cancelled():
             done.exception()
 
     def _keep(self, key: object, done: asyncio.Future[Any]) -> None:
-        """Let an answer go after FRESH_S. An error is given only to those who waited for it."""
+        """Forget an answer after FRESH_S. Only the callers that waited for it get an error."""
         if self._answers.get(key, (None,))[0] is not done:
             # A change has ended meanwhile.
             if not done.cancelled():

@@ -52,7 +52,7 @@ class LastRun:
         return status if found is None else with_pass(status, found)
 
     def close(self) -> None:
-        """Look no more."""
+        """Stop reading the files."""
         self._thread.shutdown(wait=False, cancel_futures=True)
 
     def _take(self) -> None:

@@ -78,7 +78,7 @@ class Door:
         asyncio.get_running_loop().call_later(RENEW_S, self._renew)
 
     def close(self) -> None:
-        """Listen no more."""
+        """Stop listening."""
         if self._server is not None:
             self._server.close()
             self._server = None
@@ -177,7 +177,7 @@ def _note_fault(
 
 
 class _Tls:
-    """TLS over a stream. Nothing is read ahead: who does not take its answers gets no more of them."""
+    """TLS over a stream. Nothing is read ahead: a client that does not read gets no more answers."""
 
     def __init__(
         self,

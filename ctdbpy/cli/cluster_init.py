@@ -289,7 +289,7 @@ def _outcome(session: Session, setup: Setup) -> int:
 
 
 def _insecure(connection: Connection) -> list[str]:
-    """What is missing until no host without the key can speak with a node."""
+    """What still has to be done to keep out hosts without the key."""
     others = [pnn for pnn in connected(Cluster(connection).nodes()) if pnn != connection.pnn]
     return list(security_notes(profiles_of(connection), connection.pnn, others))
 

@@ -42,7 +42,7 @@ class Wait:
 
     @property
     def covered_s(self) -> float:
-        """What a threshold can cover."""
+        """The part of the wait that has an end, so that a threshold can cover it."""
         return self.path_s + (0.0 if self.queue_s == _FOR_EVER else self.queue_s)
 
 

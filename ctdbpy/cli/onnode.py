@@ -30,7 +30,6 @@ Usage: onnode [OPTION] ... <NODES> <COMMAND> ...
     NODES    all, any, ok (healthy), con (connected), a number, a range such as 1-3, or a list with commas
 """
 _DEAD: Final = ""
-_GROUPS: Final = ("all", "any", "ok", "healthy", "con", "connected")
 
 
 class _Failed(Exception):

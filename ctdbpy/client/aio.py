@@ -25,8 +25,8 @@ from ctdbpy.wire.databases import TraverseStartExt
 from ctdbpy.wire.records import RecData
 
 _READ_BYTES: Final = 1 << 20
-#: If so many messages wait in a queue, or so many bytes of them, the connection reads no more data, not even
-#: answers, until the program has taken a message.
+#: If this many messages wait in a queue, or this many bytes of them, the connection reads no more data, not
+#: even answers, until the program has taken a message.
 MESSAGES_MAX: Final = 10_000
 BYTES_MAX: Final = 4 << 20
 _TRAVERSE_SRVID: Final = 0xBE << 56

@@ -23,7 +23,7 @@ class NodeKeys:
     """One node. ids: the cluster keys that it has, the one that it uses first.
 
     knows_keys: False for a node that cannot be reached, and for a release without cluster keys.
-    links: Which of its links are secure, if it tells.
+    links: Which of its links are secure, if it reports that.
     """
 
     pnn: int
@@ -60,7 +60,7 @@ def newer_than(ids: Collection[str], nodes: Iterable[NodeKeys]) -> NodeKeys | No
 
 
 def unsigned_at(connection: Connection, nodes: Collection[int]) -> dict[int, tuple[int, ...]]:
-    """By pnn: the nodes whose heartbeats it accepts unsigned. Nodes that do not tell are missing."""
+    """By pnn: the nodes whose heartbeats it accepts unsigned. Nodes that do not report it are missing."""
     unsigned = {}
     for pnn, reply in connection.controls(Control.GET_HEARTBEATS, nodes=nodes).items():
         if reply.status == 0:

@@ -29,14 +29,14 @@ def link_of(profiles: Mapping[int, Profile], own: int, pnn: int) -> str | None:
     """
     ours, theirs = link_states(profiles.get(own)), profiles.get(pnn)
     state = ours.of(pnn)
-    # A node that has just connected may not have told yet.
+    # A node that has just connected may not have sent its profile yet.
     if state is None or state == REFUSED or theirs is None or not theirs.get("links"):
         return state
     return link_states(theirs).of(own) or state
 
 
 def security_notes(profiles: Mapping[int, Profile], own: int, connected: Collection[int]) -> Iterator[str]:
-    """What is missing until no host without the key can speak with a node.
+    """What still has to be done to keep out hosts without the key.
 
     connected: the other nodes with a link to this one.
     """

@@ -2,7 +2,7 @@
 """Links that log a browser in to the web page, once.
 
 `ctdbctl page` notes the link's token in a directory that only root can write, and the process that serves the
-page removes the note when the link is used. So whoever can make links is root on this node already.
+page removes the note when the link is used. So only root on this node can make links.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def make_link(run: Path, name: str, role: str) -> str:
 
 
 def use_link(run: Path, token: str) -> tuple[str, str] | None:
-    """The name and the role of a link, and the end of it. None if there is no such link any more."""
+    """Use up a link, and return its name and role. None if there is no such link any more."""
     note = _note(run / _DIRECTORY, token)
     try:
         age_s, facts = _age_s(note), json.loads(note.read_text(encoding="utf-8"))

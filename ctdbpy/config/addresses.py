@@ -10,7 +10,6 @@ _MAPPED_PREFIX = b"\0" * 10 + b"\xff\xff"
 _QUOTES = tuple("\"'`\u2018\u2019\u201a\u201c\u201d\u201e")
 #: Leading zeros in the numbers of an IPv4 address.
 _ZEROS = re.compile(r"(?<![0-9a-fA-F:])0+(?=[0-9])")
-_UDP = socket.SOCK_DGRAM
 
 
 def parse_address(text: str) -> str | None:

@@ -174,7 +174,7 @@ class Runner:
             self._ready.append(procedure)
 
     def sleep(self, seconds: float) -> Promise[None]:
-        """A promise that is done after so many seconds."""
+        """A promise that is done after this many seconds."""
         promise: Promise[None] = Promise()
         self._slept += 1
         heapq.heappush(self._sleepers, (self.now_s + seconds, self._slept, promise))

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The disk heartbeat's process, as the daemon sees it.
 
-The disk may hang for as long as it likes. Then the process is silent, and this judges by the time.
+If the disk hangs, the process is silent. The daemon then judges the disk by how long that lasts.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ LOOK_S: Final = 1.0
 
 
 class DiskHeartbeat:
-    """Without a disk, no process runs, and nothing is told."""
+    """Without a disk, no process runs, and the core gets no inputs."""
 
     def __init__(
         self,

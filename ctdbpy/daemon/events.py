@@ -41,7 +41,7 @@ DONE_ALREADY: Final = {"takeip": "10.interface", "releaseip": "10.interface", "u
 STACKS_LIMIT_S: Final = 5.0
 DEBUG_LIMIT_S: Final = 60.0
 NOTIFY_LIMIT_S: Final = 60.0
-#: So many calls of notify.sh may wait for their turn.
+#: This many calls of notify.sh may wait for their turn.
 NOTICES_MAX: Final = 100
 
 

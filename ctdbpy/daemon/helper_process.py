@@ -160,7 +160,7 @@ class HelperProcess:
             self._on_end("its process is gone")
 
     def _fail(self, error: OSError) -> None:
-        """Report the end from the loop: nobody expects it during a call of `send`."""
+        """Report the end from the loop: the caller of `send` does not expect a callback."""
         self._loop.call_soon(self._end, os.strerror(error.errno or 0))
 
     def _end(self, reason: str) -> None:
@@ -201,7 +201,7 @@ class Restarts:
         return wait_s
 
     def stop(self) -> None:
-        """Start it no more."""
+        """Do not start it again."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -24,13 +24,12 @@ log = logging.getLogger("ctdbpy.daemon")
 
 #: A process that ends is started again after this time.
 AGAIN_S: Final = 1.0
-#: The process keeps the time limits of orders itself, or is told their end. It has so much more time to
-#: answer.
+#: After an order's time limit, the process has this much more time to answer.
 HANGS_S: Final = 2.0
 
 
 class ReservedProcess:
-    """Runs one process. `on_message` gets what is neither an answer nor a line for the log."""
+    """Runs one process. `on_message` gets all messages except answers and lines for the log."""
 
     def __init__(
         self,

@@ -27,7 +27,7 @@ from ctdbpy.host.realtime import lock_memory, raise_priority, write_back_free
 from ctdbpy.net.fence_orders import TO_DAEMON, TO_FENCER, Hello, Note, pack
 from ctdbpy.net.mailbox import MEMORY_BYTES, Mailbox
 
-#: As the guard's: above the daemon's.
+#: The same priority as the guard, above that of the daemon.
 PRIORITY: Final = 2
 
 

@@ -15,7 +15,7 @@ from ctdbpy.fencer.ciphers import AesCbc
 from ctdbpy.fencer.talks import DeviceError, Power
 from ctdbpy.net.fence_orders import Device
 
-#: Longer secrets are wrong files.
+#: A longer file is taken for a mistake: no secret is that long.
 _SECRET_BYTES_MAX: Final = 256
 
 

@@ -45,7 +45,7 @@ from ctdbpy.net.fence_orders import (
 from ctdbpy.net.mailbox import MEMORY_BYTES, Mailbox
 
 PRIORITY: Final = 2
-#: After the daemon was killed, other nodes have so long to ask whether this one has given up.
+#: After the daemon was killed, other nodes have this long to ask whether this one has given up.
 LINGER_S: Final = 30.0
 _PR_SET_PDEATHSIG: Final = 1
 #: The end of this node's lease, on the page that daemon and guard share (`net.lease_page`).

@@ -27,7 +27,7 @@ _ERRORS: Final = {
 
 
 class Malformed(Exception):
-    """A datagram is no SNMP message."""
+    """A datagram is not an SNMP message."""
 
 
 @dataclass(frozen=True, slots=True)

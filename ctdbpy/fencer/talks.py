@@ -91,7 +91,7 @@ def status(power: Power) -> Talk[str]:
 
 
 def switch(power: Power, *, on: bool) -> Talk[str]:
-    """Switch the host, and go on only when the device confirms it. That it took the order proves nothing."""
+    """Switch the host, and wait until the device reports the new state. An accepted order may still fail."""
     wanted = "on" if on else "off"
     yield from power.open()
     yield from power.turn(on=on)

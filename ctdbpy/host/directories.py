@@ -12,7 +12,7 @@ from ctdbpy.errors import HostError
 
 STATE_MODE = 0o700
 RUN_MODE = 0o755
-"""For /run/ctdb: everybody may list it, and the socket in it has a mode of its own."""
+"""For /run/ctdb: all users may list it, and the socket in it has a mode of its own."""
 
 
 def ensure_directories(paths: Iterable[Path], mode: int = STATE_MODE) -> tuple[str, ...]:

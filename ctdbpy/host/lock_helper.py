@@ -39,7 +39,7 @@ TICK_S: Final = 0.25
 #: A longer tick counts as this much, so that after a pause of the whole host nothing seems to be late.
 TICK_S_MAX: Final = 1.0
 LINE_BYTES_MAX: Final = 8192
-#: If the file is replaced while it is being locked, the new one is locked; so often at most.
+#: If the file is replaced while it is being locked, the new one is locked; this often at most.
 TRIES: Final = 5
 
 HELD: Final = "0"

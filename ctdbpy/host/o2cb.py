@@ -58,7 +58,7 @@ def start(cluster: str, attributes: Mapping[str, int], *, is_global: bool) -> No
             subprocess.run(["o2cb", "unregister-cluster", cluster], capture_output=True, timeout=_LIMIT_S)
         raise
     if (monitor := shutil.which("o2hbmonitor")) is not None:
-        # It writes a line to the system's log when heartbeats become slow. Only one of it stays.
+        # It writes a line to the system's log when heartbeats become slow. A second copy ends by itself.
         subprocess.run([monitor], capture_output=True, timeout=_LIMIT_S)
 
 

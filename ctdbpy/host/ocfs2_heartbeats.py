@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Reads the heartbeats that the nodes of an OCFS2 file system write to its disk.
 
-Each node has one block, and writes it every two seconds. So anybody who can read the disk sees which nodes
+Each node has one block, and writes it every two seconds. So any host that can read the disk sees which nodes
 live, also without a network, and without taking part in the cluster.
 
 Source: fs/ocfs2/cluster/ocfs2_heartbeat.h and fs/ocfs2/ocfs2_fs.h of Linux 6.1.

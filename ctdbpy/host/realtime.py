@@ -53,11 +53,6 @@ def lock_memory() -> Outcome:
     return Outcome(True, "memory locked")
 
 
-def unlock_memory() -> None:
-    """Undo `lock_memory`."""
-    ctypes.CDLL(None, use_errno=True).munlockall()
-
-
 def raise_priority(priority: int = PRIORITY) -> Outcome:
     """Run the calling thread under SCHED_FIFO. Threads and children that it starts run as ordinary ones."""
     try:

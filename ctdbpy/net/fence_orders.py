@@ -97,8 +97,7 @@ class DiskHello:
 
 @dataclass(frozen=True, slots=True)
 class DiskTell:
-    """What the node is now. nodes: The number of blocks to read. still: it has given up records and "
-    "addresses."""
+    """The node's state. nodes: how many blocks to read. still: it has given up records and addresses."""
 
     nodes: int
     still: bool
@@ -106,7 +105,7 @@ class DiskTell:
 
 @dataclass(frozen=True, slots=True)
 class DiskEnd:
-    """The daemon ends in order."""
+    """The daemon shuts down in the orderly way."""
 
 
 @dataclass(frozen=True, slots=True)

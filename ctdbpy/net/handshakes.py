@@ -59,7 +59,7 @@ def tell_ready(connection: socket.socket, tls: TlsConnection) -> None:
 
 
 async def hear_ready(connection: socket.socket, tls: TlsConnection) -> None:
-    """Wait for that. Raises HandshakeError if the other end does not agree."""
+    """Wait until the other end agrees to continue here. Raises HandshakeError if it does not."""
     data = b""
     with suppress(TimeoutError, OSError, HostError):
         async with asyncio.timeout(HANDSHAKE_S):

@@ -22,7 +22,7 @@ Event = (
 
 NOTICE: Final = struct.Struct("<BBBBIqq10I")
 
-#: States of a node, by their number in a notice. The names are the values of `core.inputs.Sight`.
+#: States of a node, by their number in a notice. The names are the values of `core.inputs.PeerState`.
 SIGHTS: Final = ("unknown", "live", "still", "stalled", "gone", "silent")
 
 #: Why heartbeats are refused, by their number in a notice; the names are those of `core.inputs.Refused`.

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 SAY_AGAIN_S: Final = 60.0
-#: For what strangers do. They can do it as often as they like.
+#: For messages about strangers, which can cause them as often as they like.
 SAY_STRANGERS_AGAIN_S: Final = 3600.0
 SAID_MAX: Final = 100
 
@@ -27,7 +27,7 @@ class Sayings:
         if now_s < self._said.get(text, 0.0):
             return
         if len(self._said) >= SAID_MAX:
-            # Others must not be able to have everything logged again.
+            # A flood of different messages must not empty the table, or all would be logged again.
             del self._said[min(self._said, key=self._said.__getitem__)]
         self._said[text] = now_s + again_s
         self._log(text)

@@ -18,7 +18,7 @@ from ctdbpy.wire.link_security import LinkSecurity, LinkStates, key_ids_text, pa
 class Security:
     """The cluster keys of this node, and the setting `link security`.
 
-    own: this node's number and address. on_states(states): it has changed which links are secure.
+    own: this node's number and address. on_states(states): called when the set of secure links changes.
     """
 
     def __init__(

@@ -20,7 +20,7 @@ Advice = Mapping[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What a test has found out although nothing is wrong.
+    """The result of a test that has passed.
 
     text: the result in a few words. figures: by name with its unit. samples: times in milliseconds, by name,
     for the pictures of the report. pairs: by name, then by "FROM-TO", a figure for two nodes.
@@ -58,7 +58,7 @@ class Pace:
 
     name: for the report. seconds: the length of a loop in which nodes compete. hands: per node, in such a
     loop. pause_s: between two steps of a hand. rounds: of races for names. files: how many are locked at the
-    same time. patience_s: what another node has not noticed by then, it does not notice at all.
+    same time. patience_s: how long another node may take to notice a change.
     """
 
     name: str

@@ -35,7 +35,7 @@ import ctdbpy
 from ctdbpy.qualify import hand
 from ctdbpy.qualify.lines import BEAT_S, PROTOCOL
 
-#: Longer than a busy host, or a pause of the administrator's terminal, keeps a healthy run silent.
+#: A healthy run is never silent for this long, even on a busy host or with a paused terminal.
 SILENCE_S: Final = 30.0
 #: How long cleaning up may take, because the file system may hang.
 CLEAN_LIMIT_S: Final = 20.0

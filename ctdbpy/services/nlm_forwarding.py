@@ -61,10 +61,6 @@ class Forwarding:
     public: tuple[str, ...]
     ports: tuple[int, ...]
 
-    @property
-    def is_forwarder(self) -> bool:
-        return self.lock_node is not None and self.lock_node != self.pnn
-
     def __str__(self) -> str:
         if self.lock_node is None:
             return "lock traffic is dropped: there is no lock node"

@@ -101,11 +101,6 @@ class Xdr:
         (number,) = struct.unpack(">I", self.take(4))
         return int(number)
 
-    def hyper(self) -> int:
-        """An unsigned number of 64 bits."""
-        (number,) = struct.unpack(">Q", self.take(8))
-        return int(number)
-
     def opaque(self) -> bytes:
         """Bytes of variable length."""
         size = self.uint()

@@ -28,7 +28,7 @@ LOOK_S: Final = 0.1
 #: Runs are short, so a disk counts as slow or lost earlier than in production by this factor.
 FASTER: Final = 6
 THRESHOLD: Final = 7
-#: After the daemon has ended, other nodes get answers for so long.
+#: After the daemon has ended, other nodes get answers for this long.
 LINGER_S: Final = 30.0
 
 
@@ -46,7 +46,7 @@ class SharedDisk:
         self._is_slow = False
 
     def cut(self, pnn: int) -> None:
-        """Take its way to the disk from a machine."""
+        """Cut a machine off from the disk."""
         self._world.say(f"n{pnn} does not reach the shared disk")
         self._cut.add(pnn)
 

@@ -341,7 +341,7 @@ class Faults:
             if old := self._network.recorded[source, node.pnn]:
                 self._network.forge(source, node.pnn, chance.choice(old))
 
-        self._world.say(f"somebody speaks as n{source} to n{node.pnn}")
+        self._world.say(f"a stranger speaks as n{source} to n{node.pnn}")
         for number in range(random.randrange(3, 40)):
             self._world.later(0.03 * number, speak)
 

@@ -41,7 +41,7 @@ class FencedFirst(Checker):
             # All members have started since then, so they cannot know which nodes served: docs/decisions/010.
             return
         for pnn in runs_on - taken_along:
-            if not _stands_still(nodes[pnn]):
+            if not _cannot_write(nodes[pnn]):
                 how = "is paused" if nodes[pnn].is_paused else "runs"
                 raise self.fail(
                     f"nodes {sorted(generation.members)} went on to generation {generation.number} without "
@@ -120,7 +120,7 @@ class LostByAll(Checker):
             raise self.fail(f"n{node.pnn} gives up its addresses: {node.node.state.disk.lost}")
 
 
-def _stands_still(node: SimNode) -> bool:
+def _cannot_write(node: SimNode) -> bool:
     databases = node.node.state.databases
     return not node.host.carried and all(node.workers.is_locked(db_id) for db_id in databases)
 

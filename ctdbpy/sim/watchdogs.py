@@ -35,7 +35,7 @@ class SimWatchdog:
             self._world.later(self.time_s, self._look)
 
     def disarm(self) -> None:
-        """The daemon has ended in order."""
+        """The daemon has shut down in the orderly way."""
         self._due_s = None
 
     def _look(self) -> None:

@@ -14,7 +14,7 @@ from ctdbpy.store.jobs import Database, Kind, Task
 from ctdbpy.store.merge import Merge
 from ctdbpy.store.tdb import Tdb
 
-#: Everybody who wants a record waits while a file is repacked: two seconds for 150,000 records.
+#: All clients of a database wait while a file is repacked: two seconds for 150,000 records.
 REPACKED_MAX: Final = 20_000
 
 

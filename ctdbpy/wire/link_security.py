@@ -25,7 +25,7 @@ _NUMBER_MAX: Final = 1 << 12
 
 
 class LinkSecurity(Enum):
-    """What a node asks of its links. Between nodes that have the cluster key, all words make them secure."""
+    """What a node asks of its links. Between nodes with the cluster key, every value makes them secure."""
 
     ALLOW = "allow"
     """A link begins plainly, and becomes secure as soon as both nodes know that they can."""
@@ -41,7 +41,7 @@ def key_ids_text(ids: Iterable[str]) -> bytes:
 
 
 def parse_key_ids(data: bytes) -> tuple[str, ...]:
-    """Read the ids from another node's message. What is no id is left out."""
+    """Read the ids from another node's message. Other words are left out."""
     return tuple(found.decode() for found in _ID.findall(data[:256])[:KEYS_MAX])
 
 

@@ -64,7 +64,7 @@ class NotifyData(Structure):
 
 @dataclass(frozen=True, slots=True)
 class EchoData(Structure):
-    """Data to be sent back after so many seconds."""
+    """Data to be sent back after this many seconds."""
 
     timeout_s: int
     data: bytes = b""

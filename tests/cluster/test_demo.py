@@ -28,7 +28,7 @@ def _demo(*arguments: str, limit_s: float) -> str:
     assert places.find(name) is None, "it has taken everything down"
     # The demo reports how long clients waited. On a busy machine these times prove nothing.
     wrong = [
-        line for line in done.stdout.splitlines() if line.startswith("   NO") and "stood still" not in line
+        line for line in done.stdout.splitlines() if line.startswith("   NO") and "had to wait" not in line
     ]
     assert not wrong
     assert "left behind" in done.stdout, "it has come to its end"

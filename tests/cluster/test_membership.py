@@ -256,7 +256,7 @@ def test_a_leader_with_a_one_way_link_to_a_node_continues_without_that_node(
     scene.wait_for_line(lost, "suspended until the next recovery")
     stopped = scene.run.count(lost)
     scene.run.wait_for_changes(_WORK, leader, stays)
-    assert scene.run.count(lost) == stopped, "whom the leader does not hear serves nobody"
+    assert scene.run.count(lost) == stopped, "a node that the leader does not hear must not serve"
     assert scene.leader(stays) == leader
     scene.lab.mend(mute)
     scene.lose(lost, began_ns)

@@ -151,7 +151,7 @@ def test_a_key_that_others_can_read_is_named_with_its_repair(site: Site) -> None
     lab.run("n2", ["chmod", "0400", KEY_FILE], timeout_s=30)
     cluster.wait_healthy()
     assert cluster.log("n2").read_text().count(refused) == 1
-    # While the daemon runs it keeps its keys, whoever the file belongs to.
+    # While the daemon runs it keeps its keys, even if the file gets another owner.
     generation = site.generation()
     lab.run("n2", ["chown", str(NOBODY), KEY_FILE], timeout_s=30)
     owned = f"it belongs to user {NOBODY}, not to root; run 'chown 0:0 {KEY_FILE} && chmod 0400 {KEY_FILE}'"

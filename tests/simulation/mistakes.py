@@ -257,7 +257,7 @@ class Unconcerned:
         return ()
 
 
-def a_leader_that_stood_still_fences(patch: pytest.MonkeyPatch) -> None:
+def a_leader_that_was_paused_fences(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(PowerSwitch, "may_fence", lambda _self, _node, _decided_s: True)
 
 
@@ -330,7 +330,7 @@ def strangers_are_believed(patch: pytest.MonkeyPatch) -> None:
 
 
 def any_caller_is_a_node(patch: pytest.MonkeyPatch) -> None:
-    """Whoever connects with the address of a node is believed, as in the first release."""
+    """Any host that connects with the address of a node is believed, as in the first release."""
     patch.setattr(intruders, "is_believed", lambda _own, _other, _client: True)
 
 

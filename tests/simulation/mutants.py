@@ -191,8 +191,8 @@ TABLE: tuple[Mutant, ...] = (
         first=50,
     ),
     Mutant(
-        "a leader that stood still fences",
-        mistakes.a_leader_that_stood_still_fences,
+        "a leader that was paused fences",
+        mistakes.a_leader_that_was_paused_fences,
         ("FewFenceNobody",),
         _FREEZES,
         fencing=True,

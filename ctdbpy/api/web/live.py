@@ -35,9 +35,9 @@ from ctdbpy.errors import CtdbpyError
 _STATUS_S: Final = 1.0
 _FIGURES_S: Final = 1.0
 _SCRIPTS_S: Final = 5.0
-#: A page that has not read so many messages loses its connection. It connects again and gets all anew.
+#: A page that has not read this many messages loses its connection. It connects again and gets all anew.
 UNREAD_MAX: Final = 200
-#: Pages get so many of the newest events and samples when they connect.
+#: Pages get this many of the newest events and samples when they connect.
 EVENTS_MAX: Final = 3000
 SAMPLES_MAX: Final = 300
 
@@ -58,7 +58,7 @@ class Live:
         #: Set by an event: the status, or what scripts say, may have changed.
         self._news = asyncio.Event()
         self._news_for_scripts = asyncio.Event()
-        #: By kind: the last message that tells all by itself.
+        #: By kind: the last message, if it is complete without earlier ones.
         self._last: dict[str, bytes] = {}
         self._events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
         self._unsent: list[dict[str, Any]] = []

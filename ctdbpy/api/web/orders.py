@@ -25,7 +25,7 @@ from ctdbpy.errors import CtdbpyError
 
 audit = logging.getLogger("ctdbpy.api.audit")
 
-#: Pages show so many orders; older ones are forgotten when they have ended.
+#: Pages show this many orders; older ones are forgotten when they have ended.
 TASKS_MAX: Final = 20
 #: Orders that can be under way at once.
 RUNNING_MAX: Final = 20
@@ -60,7 +60,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
 
 
 class WrongOrder(Exception):
-    """The order is none that a page sends. The text says why."""
+    """The order is unknown or malformed. The text says why."""
 
 
 class NotAllowed(Exception):

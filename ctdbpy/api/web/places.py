@@ -18,7 +18,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.structures import PublicIpInfo, SockAddr
 
-#: The page names so many clients of an address.
+#: The page names this many clients of an address.
 CLIENTS_MAX: Final = 10
 
 

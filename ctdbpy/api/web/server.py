@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The HTTP server of the web page.
 
-    GET  /         the page and its files, for everybody: they say nothing about the cluster
+    GET  /         the page and its files, without a login: they say nothing about the cluster
     POST /login    begin a session with a token
     POST /logout   end it
     GET  /live     the stream of changes (`web.live`)

@@ -46,7 +46,7 @@ class FenceDevice(Answer):
 
 @dataclass(frozen=True, slots=True)
 class NodeWatchdog(Answer):
-    """A node's watchdog, which resets its host after so many seconds."""
+    """A node's watchdog, which resets its host after this many seconds."""
 
     node: int
     seconds: float

@@ -2,7 +2,7 @@
 """The file with which a program, or an administrator's laptop, proves to the API who it is.
 
 `ctdbctl api grant` makes it: PEM blocks with the cluster's authority, and either a certificate with its
-key, or a line `Token: …`. Whoever has the file has the role, so only its owner may read it.
+key, or a line `Token: …`. The file alone gives the role, so only its owner may read it.
 """
 
 from __future__ import annotations

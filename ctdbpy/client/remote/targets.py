@@ -24,7 +24,7 @@ KEEPALIVE_WAIT_MS: Final = 1_000
 #: A host that a stream cannot reach within this time is left for the next one.
 READY_S: Final = 2.0
 
-#: An order is sent so often to the same host if the connection is lost.
+#: An order is sent this often to the same host if the connection is lost.
 ORDER_TRIES: Final = 3
 #: In the initial metadata of a stream of events: the position at which it begins.
 POSITION: Final = "ctdbpy-position"

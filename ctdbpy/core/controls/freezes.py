@@ -48,7 +48,7 @@ def _freeze_all(components: Components, _request: Request, _value: None) -> _Ans
 
 
 def _freeze(components: Components, database: Database) -> _Answer:
-    return components.freezes.freeze_anew(database)
+    return components.freezes.freeze(database)
 
 
 def _thaw(components: Components, _request: Request, database: Database) -> _Answer:

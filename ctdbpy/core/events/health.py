@@ -84,7 +84,7 @@ class Health:
             return
         if self._state.runstate is RunState.STARTUP:
             self._begin("startup event", self._start_up())
-        elif self._stands_still:
+        elif self._is_out_of_service:
             self._due_s = now_s + self._interval_s
         else:
             self._begin("monitor event", self._look())
@@ -97,7 +97,7 @@ class Health:
         return state.runstate is RunState.RUNNING
 
     @property
-    def _stands_still(self) -> bool:
+    def _is_out_of_service(self) -> bool:
         """True while this node does not serve, so that scripts cannot judge how well it does."""
         state = self._state
         databases = state.databases.values()

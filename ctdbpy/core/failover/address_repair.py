@@ -53,7 +53,7 @@ class AddressRepair:
         self._deeds.see(seen)
         for change in self._table.see(seen):
             self._state.log(LogLevel.WARNING, change)
-            self._addresses.news = change
+            self._addresses.run_reason = change
             for entry in self._table.entries.values():
                 # With changed interfaces the host may be able to put addresses that it could not put before.
                 entry.refusals, entry.refused_until_s = 0, 0.0
@@ -78,8 +78,8 @@ class AddressRepair:
         if interface is None:
             return False
         if self._table.mark(interface, is_up):
-            self._addresses.news = f"interface {name} is marked {'up' if is_up else 'down'}"
-            self._state.log(LogLevel.WARNING, self._addresses.news)
+            self._addresses.run_reason = f"interface {name} is marked {'up' if is_up else 'down'}"
+            self._state.log(LogLevel.WARNING, self._addresses.run_reason)
             for entry in list(self._table.here.values()):
                 self._compare(entry)
         return True
@@ -139,9 +139,9 @@ class AddressRepair:
                 return await self._addresses.update(entry, better)
         text = f"{full(entry)} is on {where}: puts it back on {entry.interface}"
         self._state.log(LogLevel.WARNING, text)
-        turn = entry.turn
+        order_number = entry.order_number
         error = await self._deeds.put(entry)
-        if not error and entry.turn == turn:
+        if not error and entry.order_number == order_number:
             self._deeds.announce(entry, tuple(entry.connections))
         return error
 
@@ -165,14 +165,14 @@ class AddressRepair:
             # During a run the set shrinks as addresses are taken. That is no reason for another request.
             if wanted and (is_due or not wanted <= self._asked):
                 why = f"no node serves {len(wanted)} of the addresses that this node could serve"
-                self._addresses.news = self._addresses.news or why
+                self._addresses.run_reason = self._addresses.run_reason or why
                 self._ask_again_s = state.now_s + ASK_AGAIN_S
             elif not wanted:
                 self._ask_again_s = None
             self._asked = wanted
-        if self._addresses.news:
-            self._ask_for_run(self._addresses.news)
-            self._addresses.news = ""
+        if self._addresses.run_reason:
+            self._ask_for_run(self._addresses.run_reason)
+            self._addresses.run_reason = ""
 
     def _say_troubles(self) -> None:
         troubles = self._table.troubles()

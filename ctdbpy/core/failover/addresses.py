@@ -66,7 +66,7 @@ class Addresses:
         #: By address: when the event `takeip` runs again, after it was cancelled or has failed.
         self._owed: dict[str, float] = {}
         #: Why this node has to ask for a takeover run, "" if it need not.
-        self.news = ""
+        self.run_reason = ""
         self._unsettled_since_s: float | None = None
         self._reads: Pending[PublicAddressesRead] = Pending()
 
@@ -108,7 +108,7 @@ class Addresses:
         return await self._take(entry, interface)
 
     async def _take(self, entry: Entry, interface: str) -> str:
-        turn = self._turn(entry)
+        order_number = self._count_order(entry)
         self.table.occupy(entry, interface)
         entry.is_put = False
         entry.owes_scripts = True
@@ -116,7 +116,7 @@ class Addresses:
         if self._state.config.scripts_first:
             self._tell_scripts(entry)
             problem = await self._takeips[entry.address]
-            if entry.turn != turn:
+            if entry.order_number != order_number:
                 return OTHER_ORDER
             if problem:
                 self.table.vacate(entry)
@@ -125,7 +125,7 @@ class Addresses:
         inherited = tuple(entry.connections)
         entry.orphans.clear()
         error = await self.operations.put(entry)
-        if entry.turn != turn:
+        if entry.order_number != order_number:
             return OTHER_ORDER
         if error:
             self.drop(entry)
@@ -159,17 +159,17 @@ class Addresses:
         for connection in inherited:
             entry.connections.pop(connection, None)
         if inherited:
-            self.table.news.add(entry.address)
+            self.table.unsent_connections.add(entry.address)
         self._tell_programs(SRVID_TAKE_IP, entry)
 
     async def update(self, entry: Entry, interface: str) -> str:
         """Move an address to another interface of this node. Its connections survive."""
-        turn = self._turn(entry)
+        order_number = self._count_order(entry)
         old = entry.interface
         self.table.occupy(entry, interface)
         self._state.log(LogLevel.NOTICE, f"moves {full(entry)} from interface {old} to {interface}")
         error = await self.operations.put(entry)
-        if entry.turn != turn:
+        if entry.order_number != order_number:
             return OTHER_ORDER
         if error:
             if old in self.table.interfaces:
@@ -182,13 +182,13 @@ class Addresses:
     def _tell_scripts(self, entry: Entry) -> None:
         """Start the event `takeip`. `scripts_problem` waits for its result."""
         args = (entry.interface, entry.address, str(entry.prefix))
-        turn = entry.turn
+        order_number = entry.order_number
 
         async def tell() -> str:
             result = await self._run_event("takeip", *args)
             if self._takeips.get(entry.address) is procedure:
                 del self._takeips[entry.address]
-            if entry.turn == turn:
+            if entry.order_number == order_number:
                 entry.owes_scripts = not result.is_good
             if result.is_good:
                 return ""
@@ -232,7 +232,7 @@ class Addresses:
         return problem
 
     async def _release(self, entry: Entry, pnn: int) -> str:
-        turn = self._turn(entry)
+        order_number = self._count_order(entry)
         if pnn != NOBODY:
             self._state.log(LogLevel.NOTICE, f"releases {full(entry)}: node {pnn} takes it over")
         else:
@@ -241,15 +241,15 @@ class Addresses:
         ports = self._served_ports(entry)
         if ports:
             await self.operations.hold_answers(entry, ports)
-            if entry.turn != turn:
+            if entry.order_number != order_number:
                 return OTHER_ORDER
         self._say_goodbye(entry)
         if ports:
             await self.operations.part(entry)
-        if self._state.config.scripts_first and interface and entry.turn == turn:
+        if self._state.config.scripts_first and interface and entry.order_number == order_number:
             await self._releaseip(entry, interface)
-        error = "" if entry.turn != turn else await self.operations.remove(entry)
-        if entry.turn != turn:
+        error = "" if entry.order_number != order_number else await self.operations.remove(entry)
+        if entry.order_number != order_number:
             return OTHER_ORDER
         self._releases.pop(entry.address, None)
         entry.is_releasing = False
@@ -301,7 +301,7 @@ class Addresses:
 
     def drop(self, entry: Entry) -> None:
         """Release one address in this very step; see `drop_all`."""
-        self._turn(entry)
+        self._count_order(entry)
         self._releases.pop(entry.address, None)
         interface = entry.interface
         gone = self.operations.remove(entry)
@@ -312,11 +312,11 @@ class Addresses:
         self._settle_at(entry, NOBODY)
 
     async def _finish_drop(self, entry: Entry, interface: str, gone: Promise[str]) -> None:
-        turn = entry.turn
-        while (error := await gone) and entry.turn == turn:
+        order_number = entry.order_number
+        while (error := await gone) and entry.order_number == order_number:
             self._state.log(LogLevel.ERROR, f"cannot drop {full(entry)}: {error}; trying again")
             await self._runner.sleep(DROP_AGAIN_S)
-            if entry.turn == turn:
+            if entry.order_number == order_number:
                 gone = self.operations.remove(entry)
         await self._releaseip(entry, interface)
 
@@ -333,7 +333,7 @@ class Addresses:
         """DEL_PUBLIC_IP: remove an address. If this node has it, the entry goes when it has been released."""
         if entry.is_here:
             entry.is_leaving = True
-            self.news = f"public address {entry.address} was deleted on this node"
+            self.run_reason = f"public address {entry.address} was deleted on this node"
         else:
             self.table.forget(entry)
         self._state.log(LogLevel.NOTICE, f"public address {entry.address} is deleted")
@@ -475,9 +475,9 @@ class Addresses:
 
     # -- in detail ---------------------------------------------------------------------------------
 
-    def _turn(self, entry: Entry) -> int:
-        entry.turn += 1
-        return entry.turn
+    def _count_order(self, entry: Entry) -> int:
+        entry.order_number += 1
+        return entry.order_number
 
     def _tell_programs(self, srvid: int, entry: Entry) -> None:
         self._state.send_message(self._state.pnn, srvid, entry.address.encode() + b"\0")

@@ -131,7 +131,7 @@ class Connections:
             return f"{ADDRESS_MAX} connections to {entry.address} are known, and no more are kept"
         entry.connections[connection] = None
         if tell_later and self._is_ours(entry):
-            self._table.news.add(entry.address)
+            self._table.unsent_connections.add(entry.address)
         return ""
 
     def heard(self, connection: Connection) -> str:
@@ -143,7 +143,7 @@ class Connections:
         # This node has taken the address since, so only this node can still send a tickle to the client.
         if entry.is_put:
             self._state.emit(SendTickles((connection,)))
-            self._table.news.add(entry.address)
+            self._table.unsent_connections.add(entry.address)
         else:
             entry.orphans.append(connection)
         return ""
@@ -156,7 +156,9 @@ class Connections:
         """
         for connection in map(canonical, ended):
             entry = self._table.find(connection.dst.host)
-            if entry is None or (connection in entry.connections and entry.address not in self._table.news):
+            if entry is None or (
+                connection in entry.connections and entry.address not in self._table.unsent_connections
+            ):
                 continue
             if not self.add(connection, tell_later=False):
                 self._routing.tell(BROADCAST_CONNECTED, Control.TCP_ADD, connection.pack(), others_only=True)
@@ -168,7 +170,7 @@ class Connections:
         if entry is not None and connection in entry.connections:
             del entry.connections[connection]
             if self._is_ours(entry):
-                self._table.news.add(entry.address)
+                self._table.unsent_connections.add(entry.address)
 
     def tickles(self, address: SockAddr) -> TickleList | None:
         """The connections to an address, or only to its port if one is given.
@@ -208,13 +210,13 @@ class Connections:
 
     def _tell(self, entry: Entry, destnode: int = BROADCAST_CONNECTED) -> None:
         if destnode == BROADCAST_CONNECTED:
-            self._table.news.discard(entry.address)
+            self._table.unsent_connections.discard(entry.address)
         tickles = TickleList(SockAddr(entry.address), tuple(entry.connections))
         self._routing.tell(destnode, Control.SET_TCP_TICKLE_LIST, tickles.pack(), others_only=True)
 
     def settle(self) -> None:
         """Schedule the next update if lists have changed."""
-        if self._update_s is None and self._table.news:
+        if self._update_s is None and self._table.unsent_connections:
             interval_s = max(self._state.tunables.tickle_update_interval, 1)
             self._update_s = self._state.now_s + interval_s
 
@@ -227,7 +229,7 @@ class Connections:
         """Send the changed lists, if it is time."""
         if self._update_s is not None and now_s >= self._update_s:
             self._update_s = None
-            for address in sorted(self._table.news):
+            for address in sorted(self._table.unsent_connections):
                 self._tell(self._table.entries[address])
 
 

@@ -183,28 +183,6 @@ def transfers_in_slices(survey: Survey, plan: Plan) -> Sliced[tuple[Transfer, ..
     return tuple(sorted(transfers, key=lambda transfer: not transfer.is_urgent))
 
 
-def releases_by_node(transfers: Iterable[Transfer]) -> dict[int, tuple[PublicIp, ...]]:
-    """The releases that each node is told, in order: first those of addresses that it has."""
-    orders: dict[int, list[PublicIp]] = {}
-    transfers = tuple(transfers)
-    for transfer in transfers:
-        for pnn in transfer.holders:
-            orders.setdefault(pnn, []).append(transfer.order)
-    for transfer in transfers:
-        for pnn in transfer.others:
-            orders.setdefault(pnn, []).append(transfer.order)
-    return {pnn: tuple(orders[pnn]) for pnn in sorted(orders)}
-
-
-def takes_by_node(transfers: Iterable[Transfer]) -> dict[int, tuple[PublicIp, ...]]:
-    """The addresses that each node is told to take, in order."""
-    orders: dict[int, list[PublicIp]] = {}
-    for transfer in transfers:
-        if transfer.taker is not None:
-            orders.setdefault(transfer.taker, []).append(transfer.order)
-    return {pnn: tuple(orders[pnn]) for pnn in sorted(orders)}
-
-
 def may_take(transfer: Transfer, released_by: Iterable[int]) -> bool:
     """The order rule: True once every node that had the address has released it."""
     return transfer.taker is not None and frozenset(transfer.holders) <= frozenset(released_by)

@@ -25,7 +25,7 @@ from ctdbpy.core.failover.moves import (
     survey_in_slices,
     transfers_in_slices,
 )
-from ctdbpy.core.failover.slices import DECODED, ORDERED, SLICE, Pace
+from ctdbpy.core.failover.slices import DECODED, ORDERED, SLICE, Slicer
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.requests import Reply
 from ctdbpy.core.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, Routing
@@ -93,7 +93,7 @@ class Run:
         self.failures: dict[int, str] = {}
         #: Nodes that refused single addresses, or whose scripts failed for them. They get no ban credits.
         self._choosy: set[int] = set()
-        self._pace = Pace(runner)
+        self._slicer = Slicer(runner)
         self.was_stopped = False
         #: A node did not say which addresses it has, so none may move.
         self.is_blind = False
@@ -113,7 +113,7 @@ class Run:
         self._planned(decision.plan)
         if decision.survey.is_idle:
             return
-        transfers = await self._pace.do(transfers_in_slices(decision.survey, decision.plan))
+        transfers = await self._slicer.do(transfers_in_slices(decision.survey, decision.plan))
         urgent = [each for each in transfers if each.is_urgent]
         if urgent:
             self._explain(urgent)
@@ -121,7 +121,7 @@ class Run:
         says: dict[int, dict[str, int]] = {}
         for answer in decision.answers:
             says[answer.pnn] = {ip.address.host: ip.pnn for ip in answer.known}
-            await self._pace.spend(len(answer.known))
+            await self._slicer.spend(len(answer.known))
         await self._order(transfers, says)
         for pnn, opcode, promise in self._told:
             self._note(pnn, opcode, await promise)
@@ -149,11 +149,13 @@ class Run:
                 continue
             flags = {node.pnn: node.flags for node in state.nodes}
             everywhere = state.tunables.no_ip_host_on_all_disabled == 0
-            survey = await self._pace.do(survey_in_slices(answers, flags, hosts_when_all_disabled=everywhere))
+            survey = await self._slicer.do(
+                survey_in_slices(answers, flags, hosts_when_all_disabled=everywhere)
+            )
             if self._only_looks and not survey.is_wrong:
                 self.is_needless = True
                 return None
-            plan = await self._pace.do(
+            plan = await self._slicer.do(
                 allocate_in_slices(survey.addresses, self._rules(rebalance, homes, flags))
             )
             if not self._goes_on():
@@ -171,7 +173,7 @@ class Run:
                 break
             coros = [self._transfer(transfer, unaware) for transfer, unaware in batch]
             batches.append(self._runner.spawn("transfers", self._runner.gather("transfer", coros)))
-            await self._pace.spend(sum(_work(transfer, unaware) for transfer, unaware in batch))
+            await self._slicer.spend(sum(_work(transfer, unaware) for transfer, unaware in batch))
         for each in batches:
             await each
 
@@ -215,7 +217,7 @@ class Run:
         answers = []
         for pnn, known, available in asked:
             lists = [self._ips(pnn, await each) for each in (known, available)]
-            await self._pace.spend(sum(DECODED * len(each.ips) for each in lists if each is not None))
+            await self._slicer.spend(sum(DECODED * len(each.ips) for each in lists if each is not None))
             if lists[0] is not None and lists[1] is not None:
                 answers.append(Answer(pnn, lists[0].ips, lists[1].ips))
         return answers if len(answers) == len(nodes) else None

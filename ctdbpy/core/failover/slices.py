@@ -31,7 +31,7 @@ def at_once(work: Sliced[T]) -> T:
             return end.value  # type: ignore[no-any-return]
 
 
-class Pace:
+class Slicer:
     """Counts work, and lets the daemon do other things after each slice."""
 
     def __init__(self, runner: Runner) -> None:

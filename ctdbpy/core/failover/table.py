@@ -73,7 +73,7 @@ class Entry:
     is_put: bool = False
     #: Number of orders to take or release it. A procedure that finds another number after an `await` stops,
     #: because a newer order has come.
-    turn: int = 0
+    order_number: int = 0
     #: How many times in a row this host has failed to put it on an interface. This host then tries again only
     #: while no other node has the address, and not before `refused_until_s`.
     refusals: int = 0
@@ -100,7 +100,7 @@ class AddressTable:
         #: The addresses that this node serves or is taking.
         self.here: dict[str, Entry] = {}
         #: Addresses of this node whose lists of connections have changed since they were sent to other nodes.
-        self.news: set[str] = set()
+        self.unsent_connections: set[str] = set()
         #: Counter: increased when the set of addresses that this node could serve may have changed.
         self.changes = 0
         #: Interfaces of the host, and whether each has a link; None until the host has reported them.
@@ -193,7 +193,7 @@ class AddressTable:
         if entry.pnn == self._pnn:
             entry.pnn = NOBODY
         self.here.pop(entry.address, None)
-        self.news.discard(entry.address)
+        self.unsent_connections.discard(entry.address)
         self.changes += 1
 
     def place(self, entry: Entry, pnn: int) -> None:

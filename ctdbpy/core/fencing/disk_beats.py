@@ -4,8 +4,8 @@
 Each node writes its block every two seconds, and reads all others more often. So a node whose network is cut
 can still say that it runs, and that it has given up its records and addresses.
 
-A node that is lost is asked for that with a number of the asker's. Its answer repeats the number. An answer
-in its block from before, or one that a slow disk writes late, has another number and proves nothing.
+The leader asks a lost node to give them up, and gives its request a number. Its answer repeats the number. An
+answer in its block from before, or one that a slow disk writes late, has another number and proves nothing.
 
 Source: docs/decisions/016.
 """
@@ -45,7 +45,7 @@ def judge(silent_s: float, threshold: int) -> DiskState:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """The sight of another node has changed."""
+    """The disk says something new about another node."""
 
     pnn: int
     sight: DiskSight

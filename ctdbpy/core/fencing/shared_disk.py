@@ -19,7 +19,7 @@ from ctdbpy.wire.constants import NodeFlag
 _KIND: Final = "disk"
 #: A node that loses its lease gives up at once, a little before the others declare it silent.
 JUST_S: Final = 3.0
-#: After this time a node that writes no more is known as silent. One that is not was seen to write.
+#: A node that has stopped writing counts as silent within this time. So any other node still writes.
 SURE_S: Final = 7.0
 #: What the disk says about a node that cannot be reached.
 _WORDS: Final = {

@@ -91,7 +91,8 @@ class Watchdogs:
         for teller in sorted(about, key=lambda each: about[each].since_ms, reverse=True):
             silent.append(teller)
             if self._state.agreement.is_met_by(silent):
-                # All of `silent` together are a majority, so the node has had none for so long.
+                # The nodes in `silent` are a majority. So no majority has confirmed the lost node for this
+                # long.
                 return max(0.0, needed_s - about[teller].since_ms / 1000)
         return None
 

@@ -90,7 +90,7 @@ class Bans:
             self.order(pnn, state.tunables.recovery_ban_period, why)
 
     def order(self, pnn: int, seconds: int, why: str, *, waits: bool = False) -> Promise[Reply]:
-        """Ban a node, this one included, for so many seconds; 0 ends its ban.
+        """Ban a node, this one included, for this many seconds; 0 ends its ban.
 
         waits: the node may end the ban itself when it cannot reach this node any more.
         """

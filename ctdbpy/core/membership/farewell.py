@@ -3,8 +3,8 @@
 
 A volatile record is on the node that changed it last. If that node just ended, the others would go on with
 older copies, as after a crash. So it becomes inactive first, as by `ctdb stop`. The recovery that follows
-also fetches its copies (`leader.left_copies`). Without this, too, there is one recovery for each member that
-ends.
+also fetches its copies (`leader.left_copies`). That costs no further recovery: the end of a member needs one
+in any case.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class Flags:
     # -- bans -----------------------------------------------------------------------------------
 
     def ban(self, seconds: int, reason: str, *, waits_for: int | None = None) -> None:
-        """Ban this node for so many seconds; 0 ends the ban. With EnableBans 0, a ban under way stays.
+        """Ban this node for this many seconds; 0 ends the ban. With EnableBans 0, a ban under way stays.
 
         waits_for: the leader that makes this node wait. If that leader is lost, this node may be needed.
         """

@@ -16,7 +16,7 @@ from ctdbpy.wire.structures import Profile, Profiles
 
 #: How long a refusal that goes on is not logged again.
 AGAIN_S: Final = 3600.0
-#: A few old heartbeats are late ones. This many between two reports, a second apart, were recorded.
+#: A few old heartbeats are just late. This many within a second mean that a host replays recorded ones.
 OLD_MIN: Final = 20
 
 _TEXTS: Final = {

@@ -96,11 +96,6 @@ class Freezes:
         # A lost leader may have left a transaction in which the database is wiped. Undo that.
         return await self.cancel(database)
 
-    async def freeze_anew(self, database: Database) -> Reply:
-        """Freeze the database for a recovery, and undo what an earlier recovery has left unfinished in it."""
-        reply = await self.freeze(database)
-        return await self.cancel(database) if reply.is_good else reply
-
     async def freeze_all(self) -> Reply:
         """After this node became inactive: freeze every database, and declare volatile records invalid."""
         for database in self._state.databases.values():

@@ -66,7 +66,7 @@ def endure(stage: Stage, screen: Screen, seconds: float, seed: int) -> Result:
         waits.append(wait)
         messages = sum("message" in line for writer in everyone for line in writer.lines)
         screen.say(
-            f"{host} {name} for {lasts_s:.1f} s: its clients stood still for {wait.own_s:.2f} s, "
+            f"{host} {name} for {lasts_s:.1f} s: its clients had to wait for {wait.own_s:.2f} s, "
             f"others for {wait.others_s:.2f} s; {messages:,} messages so far"
         )
         _attend_until(stage, everyone, min(next_s, end_s))
@@ -118,14 +118,14 @@ def _judge_waits(result: Result, waits: list[_Wait]) -> None:
             others_s = max(wait.others_s for wait in found)
             own_s = max(wait.own_s for wait in found)
             result.add(
-                f"{name}, {len(found)} times: other nodes' clients stood still",
+                f"{name}, {len(found)} times: other nodes' clients had to wait",
                 f"{others_s:.2f} s at most, its own {own_s:.2f} s",
                 others_s <= UNSERVED_MAX_S,
             )
     if waits:
         worst = max(waits, key=lambda wait: wait.others_s)
         result.add(
-            "a client whose own node was not hit stood still", f"{worst.others_s:.2f} s at most: {worst.what}"
+            "a client whose own node was not hit had to wait", f"{worst.others_s:.2f} s at most: {worst.what}"
         )
 
 

@@ -138,7 +138,7 @@ def _copy_through_a_power_cut(
     )
     taker = stage.holders(asked)[address]
     copy_s = copier.longest_us / 1e6
-    screen.say(f"{taker} has {address}; the copy stood still for {copy_s:.2f} s and goes on")
+    screen.say(f"{taker} has {address}; the copy had to wait for {copy_s:.2f} s and goes on")
     stage.attend(everyone, lambda: watch(1.0) and copier.is_done, limit_s=_COPY_LIMIT_S)
     screen.say(f"the copy is done: {files:,} files, each read back with the right checksum")
     for writer in writers:
@@ -147,8 +147,8 @@ def _copy_through_a_power_cut(
 
     copy_s = copier.longest_us / 1e6
     others_s = max(writer.longest_us for writer in writers) / 1e6
-    result.add("the copy stood still, while its node lost power", f"{copy_s:.2f} s", copy_s <= UNSERVED_MAX_S)
-    result.add("clients of the other nodes stood still", f"{others_s:.2f} s", others_s <= UNSERVED_MAX_S)
+    result.add("the copy had to wait, while its node lost power", f"{copy_s:.2f} s", copy_s <= UNSERVED_MAX_S)
+    result.add("clients of the other nodes had to wait", f"{others_s:.2f} s", others_s <= UNSERVED_MAX_S)
     messages = [
         voicemail.Message(*line["message"])
         for writer in writers

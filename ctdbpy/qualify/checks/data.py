@@ -9,7 +9,7 @@ from typing import Final
 from ctdbpy.qualify.crew import Refused
 from ctdbpy.qualify.stage import Failed, Found, Stage, Test
 
-#: Less than this is the time for asking, also on a busy node. Caches last for a second and more.
+#: A shorter delay comes from the test itself, on a busy node. Caches delay by a second or more.
 _AT_ONCE_S: Final = 0.5
 _NO_MAPPING: Final = (errno.ENODEV, errno.EINVAL, errno.EACCES, errno.ENOTSUP)
 
@@ -84,7 +84,7 @@ def closed(stage: Stage) -> Found:
     writer, *readers = stage.hands()
     file = stage.make(writer, "closed", text="old text")
     for reader in readers:
-        # Now its node may keep data and attributes, and that a name does not exist.
+        # The reader's node may now cache data, attributes, and the absence of a name.
         for path in (file, f"{stage.directory}/new"):
             reader.ask("read", file=path)
     waits = []

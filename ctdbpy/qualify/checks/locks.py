@@ -245,7 +245,7 @@ TESTS: Final = (
     Test(
         "locks.woken",
         "waiters are woken",
-        "programs stand still although the lock is free",
+        "programs go on waiting although the lock is free",
         woken,
         rest_s=0.8,
     ),

@@ -35,7 +35,7 @@ def cut_off(_state: State, *, seconds: float) -> None:
     A process of its own does it. It ends the cut whatever happens to the worker and its login.
     """
     try:
-        # Find out now whether that is allowed. Later nobody would hear of it.
+        # Find out now whether that is allowed. A later error could not be reported.
         Nftables().run(f"add table {TABLE}\ndelete table {TABLE}")
     except HostError as error:
         raise OSError(0, str(error)) from error

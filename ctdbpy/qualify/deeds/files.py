@@ -116,7 +116,7 @@ def read(_state: State, *, file: str) -> str | None:
 def await_text(
     state: State, *, file: str, text: str | None, limit_s: float, is_open: bool = False
 ) -> float | None:
-    """Read a file until it has this text; None waits for its end. Returns the seconds, None if in vain."""
+    """Read a file until it has this text; None waits for its end. Returns the seconds, None on timeout."""
     began_s = time.monotonic()
     while True:
         found = read_open(state, file=file, size=len(text or "")) if is_open else read(state, file=file)
@@ -129,7 +129,7 @@ def await_text(
 
 
 def await_size(_state: State, *, file: str, size: int, limit_s: float) -> float | None:
-    """Ask for a file's size until it is this one. Returns the seconds, None if in vain."""
+    """Ask for a file's size until it is this one. Returns the seconds, None on timeout."""
     began_s = time.monotonic()
     while True:
         try:

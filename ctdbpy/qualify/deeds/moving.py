@@ -19,7 +19,7 @@ from ctdbpy.host.rivals import Rivals
 from ctdbpy.qualify.deeds.state import State
 
 _COMMAND_LIMIT_S: Final = 10.0
-#: The kernel removes the address by itself after this time, if nobody else does.
+#: The kernel removes the address by itself after this time, if the worker has not.
 _LIFE_S: Final = 60
 _RIVALS_S: Final = 0.3
 _ASK_EVERY_S: Final = 0.005
@@ -51,7 +51,7 @@ def release_address(_state: State, *, address: str) -> None:
 
 
 def await_answer(_state: State, *, to: str, port: int, limit_s: float) -> float | None:
-    """Ask the holder of an address until it answers. Returns the seconds, None if in vain."""
+    """Ask the holder of an address until it answers. Returns the seconds, None if it never does."""
     began_s = time.monotonic()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
         while (now_s := time.monotonic()) < began_s + limit_s:

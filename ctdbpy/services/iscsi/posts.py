@@ -28,8 +28,6 @@ RETRY_S_MAX: Final = 10.0
 #: After a tgtd has served for this long, earlier failures do not count any more.
 LONG_S: Final = 60.0
 
-_REPORT_BYTES: Final = 4096
-
 
 class Phase(enum.StrEnum):
     """STARTING: a tgtd is being set up.

@@ -15,7 +15,7 @@ from ctdbpy.errors import ClientError
 
 
 class Deeds:
-    """Counts what has been done. `go` lets deeds end."""
+    """Counts the orders that were carried out. `go` lets them end."""
 
     def __init__(self) -> None:
         self.done = 0

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -14,9 +16,7 @@ from ctdbpy.core.failover.moves import (
     Transfer,
     hindrances_of,
     may_take,
-    releases_by_node,
     survey_of,
-    takes_by_node,
     transfers_of,
 )
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
@@ -53,6 +53,28 @@ def _by_ip(survey: Survey) -> dict[str, tuple[int | None, set[int], set[int]]]:
 
 
 # -- merging reports ----------------------------------------------------------------------------------
+
+
+def releases_by_node(transfers: Iterable[Transfer]) -> dict[int, tuple[PublicIp, ...]]:
+    """The releases that each node is told, in order: first those of addresses that it has."""
+    orders: dict[int, list[PublicIp]] = {}
+    transfers = tuple(transfers)
+    for transfer in transfers:
+        for pnn in transfer.holders:
+            orders.setdefault(pnn, []).append(transfer.order)
+    for transfer in transfers:
+        for pnn in transfer.others:
+            orders.setdefault(pnn, []).append(transfer.order)
+    return {pnn: tuple(orders[pnn]) for pnn in sorted(orders)}
+
+
+def takes_by_node(transfers: Iterable[Transfer]) -> dict[int, tuple[PublicIp, ...]]:
+    """The addresses that each node is told to take, in order."""
+    orders: dict[int, list[PublicIp]] = {}
+    for transfer in transfers:
+        if transfer.taker is not None:
+            orders.setdefault(transfer.taker, []).append(transfer.order)
+    return {pnn: tuple(orders[pnn]) for pnn in sorted(orders)}
 
 
 def test_a_node_is_believed_only_about_itself() -> None:

@@ -37,7 +37,7 @@ def running(count: int = 3, quorum: Quorum = Quorum.MAJORITY) -> Cluster:
     return cluster
 
 
-def stands_still(cluster: Cluster, pnn: int) -> bool:
+def is_suspended(cluster: Cluster, pnn: int) -> bool:
     state = cluster.nodes[pnn].node.state
     assert bool(state.lease.suspended) == (state.recmode is RecoveryMode.ACTIVE)
     return bool(state.lease.suspended) and all(each.is_frozen for each in state.databases.values())
@@ -58,7 +58,7 @@ def test_a_minority_is_suspended_and_comes_back() -> None:
     cluster.cut(0, 2)
     cluster.advance(3)
     agree(cluster, 1, 2)
-    assert stands_still(cluster, 0)
+    assert is_suspended(cluster, 0)
     assert logged(cluster, 0, "suspended until the next recovery")
     cluster.link(0, 1)
     cluster.link(0, 2)
@@ -73,7 +73,7 @@ def test_a_leader_in_the_minority_is_replaced() -> None:
     cluster.cut(2, 1)
     cluster.advance(3)
     agree(cluster, 0, 1)
-    assert stands_still(cluster, 2)
+    assert is_suspended(cluster, 2)
     assert cluster.nodes[2].node.state.leader == NOBODY
     cluster.link(2, 0)
     cluster.link(2, 1)
@@ -86,7 +86,7 @@ def test_without_a_majority_no_node_serves_and_nothing_is_lost() -> None:
     for pair in ((0, 1), (0, 2), (1, 2)):
         cluster.cut(*pair)
     cluster.advance(10)
-    assert all(stands_still(cluster, pnn) for pnn in range(3))
+    assert all(is_suspended(cluster, pnn) for pnn in range(3))
     for pair in ((0, 1), (0, 2), (1, 2)):
         cluster.link(*pair)
     cluster.advance(10)
@@ -99,7 +99,7 @@ def test_a_node_that_cannot_reach_the_leader_stays_out_and_does_not_disturb_the_
     cluster.advance(10)
     agree(cluster, 1, 2)
     generation = cluster.nodes[1].node.state.generation
-    assert stands_still(cluster, 0)
+    assert is_suspended(cluster, 0)
     cluster.advance(30)
     assert cluster.nodes[1].node.state.generation == generation
     cluster.link(0, 2)
@@ -202,7 +202,7 @@ def test_with_a_lock_a_node_that_loses_the_leader_is_suspended() -> None:
     cluster = running(2, Quorum.LOCK)
     cluster.cut(0, 1)
     cluster.advance(0.1)
-    assert stands_still(cluster, 0)
+    assert is_suspended(cluster, 0)
 
 
 def test_with_a_lock_a_node_without_a_leader_serves_while_all_linked_nodes_confirm() -> None:

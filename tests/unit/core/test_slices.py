@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.core.failover.allocation import Address, Algorithm, Rules, allocate, allocate_in_slices
 from ctdbpy.core.failover.moves import Answer, survey_in_slices, transfers_in_slices
-from ctdbpy.core.failover.slices import SLICE, Pace, Sliced, at_once
+from ctdbpy.core.failover.slices import SLICE, Sliced, Slicer, at_once
 from ctdbpy.core.procedures import Runner
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import PublicIp, SockAddr
@@ -56,14 +56,14 @@ def test_no_part_of_a_survey_or_of_orders_is_longer_than_a_slice() -> None:
 
 def test_work_is_interrupted_after_a_slice_and_continues_at_the_next_turn() -> None:
     runner = Runner()
-    pace = Pace(runner)
+    slicer = Slicer(runner)
 
     def work() -> Sliced[str]:
         for _ in range(5):
             yield SLICE // 2
         return "done"
 
-    procedure = runner.spawn("work", pace.do(work()))
+    procedure = runner.spawn("work", slicer.do(work()))
     turns = 0
     while not procedure.done:
         runner.wake(0.0)

@@ -197,7 +197,7 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def wait_standstill(daemon: Daemon) -> None:
+def wait_for_idle_workers(daemon: Daemon) -> None:
     """Wait until its workers have done nothing for a while."""
     used: list[float] = []
 
@@ -205,7 +205,7 @@ def wait_standstill(daemon: Daemon) -> None:
         used.append(sum(cpu_s(pid) for pid in daemon.children("ctdbpy.store.worker")))
         return len(used) > 30 and used[-1] == used[-30]
 
-    wait_until(is_still, "the workers stand still")
+    wait_until(is_still, "the workers are idle")
 
 
 Cluster = Callable[..., list[Daemon]]

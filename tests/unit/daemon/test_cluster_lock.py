@@ -141,10 +141,6 @@ def mode_of(path: Path) -> int:
     return path.stat().st_mode & 0o777
 
 
-def make_file(path: Path) -> None:
-    path.touch()
-
-
 def exists(path: Path) -> bool:
     return path.exists()
 

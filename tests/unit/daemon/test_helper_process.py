@@ -16,7 +16,7 @@ from ctdbpy.host.children import Children
 def test_the_last_words_of_a_process_are_heard_if_sending_to_it_fails(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The lock helper says why it gives the lock up, and ends, while the daemon stands still."""
+    """The lock helper says why it gives the lock up, and ends, while the daemon is paused."""
     heard: list[str] = []
 
     async def run() -> None:

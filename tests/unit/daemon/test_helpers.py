@@ -14,7 +14,14 @@ from ctdbpy.wire.constants import CallFlag, CallId, DbFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecData, RecordHeader
 from ctdbpy.wire.structures import TunableValue
-from tests.unit.daemon.conftest import LIMIT_S, Daemon, is_alive, private_bytes, wait_standstill, wait_until
+from tests.unit.daemon.conftest import (
+    LIMIT_S,
+    Daemon,
+    is_alive,
+    private_bytes,
+    wait_for_idle_workers,
+    wait_until,
+)
 
 #: Far less than a wait for a lock would take, and far more than a call takes on a loaded machine.
 CALL_P99_S = 1.0
@@ -171,7 +178,7 @@ def test_a_traverse_waits_for_a_client_that_reads_slowly(daemon: Daemon) -> None
         before = private_bytes(daemon.pid)
         slow.start_traverse(db_id, 0x88)
         # The traverse pauses as soon as a little data is on its way. Other clients do not notice it.
-        wait_standstill(daemon)
+        wait_for_idle_workers(daemon)
         assert p99_s(other, db_id) < CALL_P99_S
         most = private_bytes(daemon.pid) - before
         keys = set()

@@ -24,7 +24,14 @@ from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
-from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, private_bytes, wait_standstill, wait_until
+from tests.unit.daemon.conftest import (
+    LIMIT_S,
+    Cluster,
+    Daemon,
+    private_bytes,
+    wait_for_idle_workers,
+    wait_until,
+)
 
 
 @pytest.fixture
@@ -163,7 +170,7 @@ def test_a_slow_client_of_a_traverse_makes_the_other_nodes_wait(pair: list[Daemo
         slow.attach("large.tdb")
         before = [private_bytes(node.pid) for node in pair]
         slow.start_traverse(db_id, 0x88)
-        wait_standstill(second)
+        wait_for_idle_workers(second)
         assert other.control(Control.PING).status >= 1
         most = [0, 0]
         keys = set()

@@ -206,7 +206,7 @@ def test_a_secure_link_ends_at_the_first_byte_that_was_changed_on_the_way() -> N
 
 
 def test_a_secure_link_that_breaks_off_is_not_taken_for_closed() -> None:
-    """Somebody on the way can end a TCP connection before its last packets, but cannot say the last word."""
+    """A host on the way can cut a TCP connection short, but cannot forge the orderly end of TLS."""
     endings = []
     for says_goodbye in (False, True):
         hearer = Hearer(is_secure=True)

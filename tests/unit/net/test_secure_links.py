@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Links between nodes with the cluster key: when they are secure, and whom they keep out."""
+"""Links between nodes with the cluster key: when they are secure, and which hosts they keep out."""
 
 from __future__ import annotations
 

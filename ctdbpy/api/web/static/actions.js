@@ -8,7 +8,7 @@ import { LoggedOut, Refusal, ask } from "./session.js";
 
 const BANS = [["5 minutes", 300], ["1 hour", 3600], ["1 day", 86400]];
 
-// So long an order stays on the page after it has ended.
+// An order stays on the page this long after it has ended.
 const DONE_MS = 60_000;
 const FAILED_MS = 600_000;
 const SHOWN_MAX = 4;

@@ -5,7 +5,7 @@ import { brief, byId, counted, h, milliseconds, moment, named, nodeName, reasonO
 import { session } from "./session.js";
 
 const MARKS = { OK: "✓", WARNING: "!", ERROR: "✕" };
-// So many addresses of a node are shown at once: fewer if there are many nodes.
+// This many addresses of a node are shown at once: fewer if there are many nodes.
 const addressesMax = (nodes) => (nodes.length > 6 ? 3 : 8);
 
 // The actions that bring a node back, by the cause of a finding.

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from itertools import groupby
 from typing import Final
 
-#: In `Table.nodes`: the address is on no node.
+#: In `Assignment.nodes`: the address is on no node.
 NOWHERE: Final = -1
 
 
