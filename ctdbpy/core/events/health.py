@@ -147,6 +147,7 @@ class Health:
             return
         if self._judge(result):
             self._interval_s = CHANGED_INTERVAL_S
+            # Upstream's leader moves addresses at this request. Ours also reacts to the changed flag.
             run = SrvidMessage(state.pnn, 0)
             state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
         self._due_s = state.now_s + self._interval_s
