@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from benchmarks.report import Steal, Table, Target, machine
-from benchmarks.side import NODES, Side
+from benchmarks.side import NODES, Side, add_side_options
 from ctdbpy.errors import LabError
 from ctdbpy.lab.load import bucket_us
 from ctdbpy.wire.tunables import Tunables
@@ -168,8 +168,8 @@ def ask_a(columns: Sequence[Column], plan: Plan) -> Table:
     table = Table(
         "(a) 50 clients on each of 3 nodes, random keys out of 10,000, 100-byte records",
         [
-            Target("ctdbpy", "migrations/s", 2.5),
-            Target("ctdbpy", "p99 us", 0.5, at_least=False),
+            Target("ctdbpy", "migrations/s", 4.0),
+            Target("ctdbpy", "p99 us", 0.4, at_least=False),
             *secure_targets("migrations/s"),
         ],
     )
@@ -292,9 +292,10 @@ def ask_d1(columns: Sequence[Column], plan: Plan) -> Table:
     return commits(columns, plan, table, 1)
 
 
-def fill(side: Side, records: int) -> None:
-    """Make records by requesting them, a third of them on each node."""
-    side.all("attach", name=f"fill{next(_serial)}.tdb")
+def fill(side: Side, records: int) -> str:
+    """Make records by requesting them, a third of them on each node. Returns the name of their database."""
+    name = f"fill{next(_serial)}.tdb"
+    side.all("attach", name=name)
     side.each(
         "connect",
         [{"clients": 50, "keys": records, "size": RECORD_BYTES, "seed": 1} for _ in range(NODES)],
@@ -305,6 +306,7 @@ def fill(side: Side, records: int) -> None:
         [{"first": pnn * third, "count": third, "timeout_s": WALK_LIMIT_S} for pnn in range(NODES)],
     )
     side.all("disconnect")
+    return name
 
 
 def ask_e(columns: Sequence[Column], plan: Plan) -> Table:
@@ -364,9 +366,7 @@ def main() -> int:
     """Measure what the command line asks for."""
     parser = argparse.ArgumentParser(prog="./dev bench records", description=__doc__)
     parser.add_argument("questions", nargs="*", help=f"of {', '.join(QUESTIONS)}; default: all")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=3.0, help="how long each run lasts")
-    parser.add_argument("--only", choices=("debian", "ctdbpy"), help="ask one daemon alone, to look at it")
+    add_side_options(parser)
     parser.add_argument(
         "--no-spin", action="store_true", help="leave out the runs with other values of SpinUs"
     )
@@ -380,16 +380,17 @@ def main() -> int:
     with ExitStack() as stack:
         columns = []
         if options.only != "ctdbpy":
-            columns.append(Column("debian", stack.enter_context(Side("debian"))))
+            columns.append(Column("debian", stack.enter_context(Side("debian", on_disk=options.disk))))
         if options.only != "debian":
-            side = stack.enter_context(Side("ctdbpy"))
+            side = stack.enter_context(Side("ctdbpy", on_disk=options.disk))
             columns.append(Column("ctdbpy", side, DEFAULT_SPIN_US))
             if not options.no_spin:
                 columns.append(Column("ctdbpy-look", side, 0))
                 columns.append(Column("ctdbpy+spin", side, SPIN_US))
             if options.secure:
-                side = stack.enter_context(Side("ctdbpy", secure=True))
+                side = stack.enter_context(Side("ctdbpy", secure=True, on_disk=options.disk))
                 columns.append(Column("ctdbpy+tls", side, DEFAULT_SPIN_US))
+        print(columns[0].side.conditions(), flush=True)
         for name in options.questions or QUESTIONS:
             print(QUESTIONS[name](columns, plan).render(), flush=True)
     return 0

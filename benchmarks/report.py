@@ -35,10 +35,24 @@ class Target:
         )
 
 
+@dataclass(frozen=True, slots=True)
+class Bound:
+    """The most that `metric` of `column` may be."""
+
+    column: str
+    metric: str
+    most: float
+
+    def verdict(self, value: float) -> str:
+        """Compare a measured figure with the bound, as a line of text."""
+        result = "met" if value <= self.most else "MISSED"
+        return f"{self.column} {self.metric}: {value:.2f}, wanted <= {self.most:g}: {result}"
+
+
 class Table:
     """The results of one question, by round, column (a daemon, perhaps with the spin) and metric."""
 
-    def __init__(self, title: str, targets: Sequence[Target] = ()) -> None:
+    def __init__(self, title: str, targets: Sequence[Target | Bound] = ()) -> None:
         self.title = title
         self._targets = targets
         self._rounds: list[dict[str, dict[str, float]]] = []
@@ -73,11 +87,15 @@ class Table:
                 lines.append(
                     f"  {'x ' + column:<12}" + "".join(f"{f'{value:.2f}x':>{width}}" for value in ratios)
                 )
-        lines += [
-            f"  {target.verdict(self.ratio(target.column, target.metric, target.reference))}"
-            for target in self._targets
-            if target.column in columns and target.reference in columns
-        ]
+        for target in self._targets:
+            if target.column not in columns:
+                continue
+            if isinstance(target, Bound):
+                lines.append(f"  {target.verdict(self.median(target.column, target.metric))}")
+            elif target.reference in columns:
+                lines.append(
+                    f"  {target.verdict(self.ratio(target.column, target.metric, target.reference))}"
+                )
         return "\n".join(lines)
 
 

@@ -11,9 +11,8 @@ import argparse
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import dataclass
 
-from benchmarks.report import Table, machine
+from benchmarks.report import Bound, Table, machine
 from benchmarks.side import Node, Side
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError, LabError
@@ -27,24 +26,14 @@ EVERY_S = 0.02
 #: Begin to measure an idle cluster after this time.
 QUIET_AFTER_S = 5.0
 
-
-@dataclass(frozen=True, slots=True)
-class Bound:
-    """The most that a figure may be with this many nodes."""
-
-    nodes: int
-    metric: str
-    most: float
-
-
 BOUNDS = (
-    Bound(3, "cold start s", 2.5),
-    Bound(16, "cold start s", 12.0),
-    Bound(16, "recovery s", 1.0),
+    Bound("3 nodes", "cold start s", 2.5),
+    Bound("16 nodes", "cold start s", 12.0),
+    Bound("16 nodes", "recovery s", 1.0),
     *(
-        Bound(nodes, metric, most)
+        Bound(f"{nodes} nodes", metric, most)
         for nodes in (3, 8, 16)
-        for metric, most in (("idle %", 1.5), ("MiB", 80.0))
+        for metric, most in (("idle %", 1.5), ("MB", 80.0))
     ),
 )
 
@@ -138,22 +127,9 @@ def measure(flavour: str, count: int, idle_s: float) -> dict[str, float]:
         return {
             "cold start s": start_s,
             "idle %": idle * 100,
-            "MiB": sum(memory_kib) / count / 1024,
+            "MB": sum(memory_kib) / count * 1024 / 1e6,
             "recovery s": time.monotonic() - began_s,
         }
-
-
-def verdicts(table: Table, flavour: str, counts: list[int]) -> list[str]:
-    """Compare the medians with their bounds, as lines of text."""
-    lines = []
-    for bound in BOUNDS:
-        if bound.nodes in counts and flavour == "ctdbpy":
-            value = table.median(str(bound.nodes), bound.metric)
-            verdict = "met" if value <= bound.most else "MISSED"
-            lines.append(
-                f"  {bound.nodes} nodes, {bound.metric}: {value:.2f}, wanted <= {bound.most:g}: {verdict}"
-            )
-    return lines
 
 
 def main() -> int:
@@ -167,11 +143,16 @@ def main() -> int:
     parser.add_argument("--daemon", choices=("ctdbpy", "debian"), default="ctdbpy")
     options = parser.parse_args()
     print(machine(), flush=True)
-    table = Table(f"{options.daemon}, by number of nodes; processor time and memory of one idle node")
+    table = Table(
+        f"{options.daemon}, by number of nodes; processor time and memory of one idle node",
+        BOUNDS if options.daemon == "ctdbpy" else (),
+    )
     for _ in range(options.rounds):
         table.add(
-            {str(count): measure(options.daemon, count, options.idle_seconds) for count in options.nodes}
+            {
+                f"{count} nodes": measure(options.daemon, count, options.idle_seconds)
+                for count in options.nodes
+            }
         )
     print(table.render())
-    print("\n".join(verdicts(table, options.daemon, options.nodes)))
     return 0

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 import os
 import select
@@ -19,6 +20,19 @@ from ctdbpy.lab.services import Cluster
 NODES = 3
 ANSWER_LIMIT_S = 240.0
 _ANSWER_BYTES = 1 << 20
+
+
+def add_side_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options of a benchmark that asks both daemons in turn."""
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=3.0, help="how long each run lasts")
+    parser.add_argument("--only", choices=("debian", "ctdbpy"), help="ask one daemon alone, to look at it")
+    parser.add_argument("--disk", action="store_true", help="keep the hosts' files in $TMPDIR, not in memory")
+
+
+def flavours(options: argparse.Namespace) -> list[str]:
+    """Return the daemons that the command line asks for."""
+    return [options.only] if options.only else ["debian", "ctdbpy"]
 
 
 class Node:
@@ -75,12 +89,20 @@ class Node:
 class Side:
     """A cluster of one flavour with its workers. It is up inside the `with` block.
 
-    secure: its nodes have a cluster key, and require secure links.
+    secure: its nodes have a cluster key, and require secure links. on_disk: see `Lab`.
     """
 
-    def __init__(self, flavour: str, *, nodes: int = NODES, clients: int = 0, secure: bool = False) -> None:
+    def __init__(
+        self,
+        flavour: str,
+        *,
+        nodes: int = NODES,
+        clients: int = 0,
+        secure: bool = False,
+        on_disk: bool = False,
+    ) -> None:
         self.flavour = f"{flavour}, secure links" if secure else flavour
-        self.lab = Lab(nodes=nodes, clients=clients)
+        self.lab = Lab(nodes=nodes, clients=clients, on_disk=on_disk)
         self.cluster = Cluster(self.lab, flavour, log_level="NOTICE", priority=True, secure=secure)
         self.nodes: list[Node] = []
 
@@ -111,6 +133,10 @@ class Side:
         place = str(self.lab.path(self.lab.nodes[0], "/var/lib/ctdb"))
         kind = subprocess.run(["stat", "-f", "-c", "%T", place], capture_output=True, text=True, check=True)
         return f"files on {kind.stdout.strip()}; changed from the defaults: {self.cluster.differences()}"
+
+    def spent_ns(self) -> int:
+        """Return the processor time that the daemons of all nodes have used."""
+        return sum(int(answer["spent_ns"]) for answer in self.all("spent"))
 
     def set_tunable(self, name: str, value: int) -> None:
         """Set a tunable on every node."""

@@ -16,7 +16,7 @@ from typing import Any, Self
 
 from benchmarks.questions import Column, Figures, Plan, rounds
 from benchmarks.report import Table, Target, machine
-from benchmarks.side import NODES, Node, Side
+from benchmarks.side import NODES, Node, Side, add_side_options, flavours
 from ctdbpy.errors import LabError
 from ctdbpy.lab.services import Samba
 
@@ -39,8 +39,8 @@ def torture_result(text: str) -> tuple[int, float]:
 class SmbSide(Side):
     """A cluster of one flavour with Debian's smbd on every node, and a host with SMB clients."""
 
-    def __init__(self, flavour: str) -> None:
-        super().__init__(flavour, clients=1)
+    def __init__(self, flavour: str, *, on_disk: bool = False) -> None:
+        super().__init__(flavour, clients=1, on_disk=on_disk)
         self.samba = Samba(self.lab)
         self.load: Node | None = None
         self.addresses: list[str] = []
@@ -72,10 +72,6 @@ class SmbSide(Side):
         """Give the client program an order that needs a login, and wait for its answer."""
         assert self.load is not None, "the side is up"
         return self.load.ask(do, login=(USER, PASSWORD), **arguments)
-
-    def spent_ns(self) -> int:
-        """Return the processor time that the daemons of all nodes have used."""
-        return sum(int(answer["spent_ns"]) for answer in self.all("spent"))
 
     def torture(self, duration_s: int) -> tuple[int, float]:
         """Have smbtorture open and close one path. Returns opens a second and their mean wait in seconds."""
@@ -195,18 +191,18 @@ def main() -> int:
     """Measure what the command line asks for."""
     parser = argparse.ArgumentParser(prog="./dev bench smb", description=__doc__)
     parser.add_argument("questions", nargs="*", help=f"of {', '.join(QUESTIONS)}; default: all")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=3.0, help="how long each run lasts")
-    parser.add_argument("--only", choices=("debian", "ctdbpy"), help="ask one daemon alone, to look at it")
+    add_side_options(parser)
     options = parser.parse_args()
     unknown = set(options.questions) - set(QUESTIONS)
     if unknown:
         parser.error(f"unknown questions: {', '.join(sorted(unknown))}")
     plan = Plan(options.rounds, options.seconds)
     print(machine(), flush=True)
-    flavours = [options.only] if options.only else ["debian", "ctdbpy"]
     with ExitStack() as stack:
-        columns = [Column(name, stack.enter_context(SmbSide(name))) for name in flavours]
+        columns = [
+            Column(name, stack.enter_context(SmbSide(name, on_disk=options.disk)))
+            for name in flavours(options)
+        ]
         print(f"{NODES} nodes, {CLIENTS * NODES} clients; {columns[0].side.conditions()}", flush=True)
         for name in options.questions or QUESTIONS:
             print(QUESTIONS[name](columns, plan).render(), flush=True)

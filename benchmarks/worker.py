@@ -23,9 +23,9 @@ from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire import controls, packets
 from ctdbpy.wire.constants import CURRENT_NODE, DbFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.databases import DbVacuum, TraverseStartExt
+from ctdbpy.wire.databases import DbVacuum, KeyData, TraverseStartExt
 from ctdbpy.wire.misc import TunableValue
-from ctdbpy.wire.records import RecBuffer, RecData
+from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
 
 PID_FILE = "/run/ctdb/ctdbd.pid"
 LTDB_HEADER = struct.Struct("=QIIII")
@@ -94,6 +94,26 @@ class Worker:
         assert self._load is not None, "connect comes first"
         return dict(self._load.ring(next_pnn, srvid, starts, fetches, duration_s))
 
+    def delete(self, first: int, count: int) -> dict[str, Any]:
+        """Delete records that this node owns, as smbd does: empty them, and tell the daemon."""
+        assert self._tdb is not None, "attach comes first"
+        for number in range(first, first + count):
+            key = (b"load-record-" + (b"%08d" % number)[::-1]).ljust(32, b"\0")
+            self._tdb.chainlock(key)
+            header = (self._tdb.fetch(key) or b"")[: RecordHeader.SIZE]
+            self._tdb.store(key, header)
+            self._tdb.chainunlock(key)
+            self._control.tell(
+                Control.SCHEDULE_FOR_DELETION, KeyData(self._db_id, RecordHeader.unpack(header), key)
+            )
+        self._control.control(Control.PING)
+        return {}
+
+    def file_size(self) -> dict[str, Any]:
+        """Return the size of the database's file."""
+        assert self._tdb is not None, "attach comes first"
+        return {"bytes": os.stat(self._tdb.path).st_size}
+
     def owned(self) -> dict[str, Any]:
         """Return the numbers of all records that this node owns, and the sum of their counters."""
         assert self._tdb is not None, "attach comes first"
@@ -155,11 +175,19 @@ class Worker:
             os.close(fd)
         return {"records": records, "took_s": time.monotonic() - began_s}
 
-    def vacuum(self) -> dict[str, Any]:
-        """Vacuum the whole database of this node. A run that was ended for taking too long counts, too."""
+    def vacuum(self, full: bool = True) -> dict[str, Any]:
+        """Vacuum the database on this node. A run that was ended for taking too long counts, too."""
         with Connection(DEFAULT_SOCKET, timeout_s=VACUUM_LIMIT_S) as connection:
-            connection.control(Control.DB_VACUUM, DbVacuum(self._db_id, True))
+            connection.control(Control.DB_VACUUM, DbVacuum(self._db_id, full))
         return {"runs": 1}
+
+    def repeat(self, what: str, duration_s: float) -> dict[str, Any]:
+        """Carry out another order again and again, for at least this long."""
+        began_s, times = time.monotonic(), 0
+        while time.monotonic() < began_s + duration_s:
+            getattr(self, what)()
+            times += 1
+        return {"each_s": (time.monotonic() - began_s) / times}
 
     # -- the daemon -----------------------------------------------------------------------
 

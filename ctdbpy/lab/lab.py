@@ -97,16 +97,24 @@ class Lab:
     """A cluster of `nodes` node hosts (n0, n1 …) and `clients` client hosts (c0, c1 …).
 
     As a context manager, the lab is up inside the block. It is taken down when its owner (this process) ends
-    for any reason, unless it was made with `stays_up`.
+    for any reason, unless it was made with `stays_up`. The hosts' files are in memory, or with `on_disk`
+    in the directory for temporary files.
     """
 
     def __init__(
-        self, name: str | None = None, nodes: int = 3, clients: int = 1, *, stays_up: bool = False
+        self,
+        name: str | None = None,
+        nodes: int = 3,
+        clients: int = 1,
+        *,
+        stays_up: bool = False,
+        on_disk: bool = False,
     ) -> None:
         self.name = name or f"lab-{os.getpid()}-{next(_serial)}"
         self.nodes = [f"n{number}" for number in range(nodes)]
         self.clients = [f"c{number}" for number in range(clients)]
         self.stays_up = stays_up
+        self._is_on_disk = on_disk
         self._place: Place | None = None
         self._keeper: subprocess.Popen[bytes] | None = None
         self._spawned: list[HostProcess] = []
@@ -139,7 +147,7 @@ class Lab:
         """Build the lab and boot every host. If that fails, raises `LabError` and leaves nothing behind."""
         if os.geteuid() != 0:
             raise LabError("cannot build a lab: namespaces need root (run it as root)")
-        place = places.create(self.name)
+        place = places.create(self.name, on_disk=self._is_on_disk)
         ready_read, ready_write = os.pipe()
         argv = [
             sys.executable,

@@ -145,7 +145,7 @@ class Place:
         )
 
 
-def create(name: str) -> Place:
+def create(name: str, *, on_disk: bool = False) -> Place:
     """Make the directory of a new lab. Raises `LabError` if the name is taken or not valid."""
     if not name or not all(letter.isalnum() or letter in "-_." for letter in name) or name.startswith("."):
         raise LabError(f"cannot name a lab '{name}': use letters, digits, '-', '_' and '.'")
@@ -153,7 +153,7 @@ def create(name: str) -> Place:
         raise LabError(
             f"cannot build lab '{name}': it is there already (take it down, or give another --name)"
         )
-    place = Place(name, _base() / name)
+    place = Place(name, (_bases()[-1] if on_disk else _base()) / name)
     longest = str(place.console("n000"))
     if len(longest) > _SOCKET_PATH_MAX:
         raise LabError(
