@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from ctdbpy.client.remote.blocking import Client
 from ctdbpy.client.remote.credentials import Credentials
+from ctdbpy.client.remote.following import Follower, Notice
 from ctdbpy.client.remote.targets import ApiError
 from ctdbpy.client.remote.waiting import AsyncClient
 
-__all__ = ["ApiError", "AsyncClient", "Client", "Credentials"]
+__all__ = ["ApiError", "AsyncClient", "Client", "Credentials", "Follower", "Notice"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,6 +13,7 @@ import grpc
 from google.protobuf.message import Message
 
 from ctdbpy.api.callers import Caller, Callers, need
+from ctdbpy.api.changes.streams import Streams
 from ctdbpy.api.once import Once
 from ctdbpy.api.operations import Operations
 from ctdbpy.api.problems import Incomplete, fail
@@ -56,6 +58,7 @@ class Methods:
         self._operations = operations
         self._callers = callers
         self._once = Once(orders)
+        self._changes = Streams(socket)
         #: By command, its last answer and that as a message: callers who ask at the same time share both.
         self._packed: dict[Command, tuple[Answer, bytes]] = {}
 
@@ -73,6 +76,7 @@ class Methods:
         }
         services["Events"]["Watch"] = _stream(self._watch, "EventsWatchRequest")
         services["Databases"]["Traverse"] = _stream(self._traverse, "DatabasesTraverseRequest")
+        services["Changes"] = {"Follow": _stream(self._follow, "ChangesFollowRequest")}
         return [
             grpc.method_handlers_generic_handler(f"{PACKAGE}.{service}", methods)
             for service, methods in services.items()
@@ -147,6 +151,16 @@ class Methods:
                 await self._caller(context, Role.VIEW, "Events.Watch")
                 yield message_of(event).SerializeToString()
         except CtdbpyError as error:
+            await fail(context, error)
+
+    async def _follow(self, request: Any, context: Any) -> None:
+        try:
+            await self._caller(context, Role.VIEW, "Changes.Follow")
+            async with aclosing(self._changes.follow(request.path)) as notices:
+                async for notice in notices:
+                    await context.write(notice)
+                    await self._caller(context, Role.VIEW, "Changes.Follow")
+        except (CtdbpyError, ValueError) as error:
             await fail(context, error)
 
     async def _traverse(self, request: Any, context: Any) -> AsyncIterator[bytes]:

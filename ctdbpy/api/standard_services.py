@@ -10,6 +10,7 @@ from typing import Any, Final
 import grpc
 from google.protobuf.message import Message
 
+from ctdbpy.client.commands.table import COMMANDS
 from ctdbpy.client.remote.messages import PACKAGE, POOL, message_class, new_message
 
 _SERVING: Final = 1
@@ -20,13 +21,8 @@ _REFLECTIONS: Final = ("grpc.reflection.v1", "grpc.reflection.v1alpha")
 
 def service_names() -> list[str]:
     """All services of this server."""
-    files = [f"ctdbpy/api/v1/{name}.proto" for name in _files()]
-    own = [f"{PACKAGE}.{name}" for file in files for name in POOL.FindFileByName(file).services_by_name]
+    own = [f"{PACKAGE}.{name}" for name in (*COMMANDS, "Changes")]
     return [*own, "grpc.health.v1.Health", *(f"{each}.ServerReflection" for each in _REFLECTIONS)]
-
-
-def _files() -> tuple[str, ...]:
-    return ("cluster", "nodes", "addresses", "databases", "events", "scripts", "configuration")
 
 
 # -- health -------------------------------------------------------------------------------------------

@@ -8,24 +8,44 @@ from __future__ import annotations
 
 import ctypes
 import os
+import struct
+from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+_IN_MODIFY: Final = 0x2
 _IN_ATTRIB: Final = 0x4
 _IN_CLOSE_WRITE: Final = 0x8
 _IN_MOVED_FROM: Final = 0x40
 _IN_MOVED_TO: Final = 0x80
 _IN_CREATE: Final = 0x100
 _IN_DELETE: Final = 0x200
+_IN_IGNORED: Final = 0x8000
 _IN_ONLYDIR: Final = 0x0100_0000
+_IN_DONT_FOLLOW: Final = 0x0200_0000
+_IN_ISDIR: Final = 0x4000_0000
 _CHANGES: Final = _IN_MOVED_FROM | _IN_MOVED_TO | _IN_CREATE | _IN_DELETE | _IN_ONLYDIR
 _CONTENTS: Final = _IN_ATTRIB | _IN_CLOSE_WRITE
 _READ_BYTES: Final = 1 << 16
+#: Of `inotify_event`: the watch, the mask, and the length of the name.
+_EVENT: Final = struct.Struct("=iI4xI")
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A change in a watched directory. name: "" for the directory itself. is_last: The watch has ended."""
+
+    watch: int
+    name: str
+    changes_names: bool
+    adds_directory: bool
+    is_last: bool
 
 
 class Inotify:
-    """Its descriptor is readable after a change. It does not tell which file has changed."""
+    """Its descriptor is readable after a change."""
 
     def __init__(self) -> None:
         """Raises OSError."""
@@ -45,6 +65,34 @@ class Inotify:
         """
         changes = _CHANGES | _CONTENTS if contents else _CHANGES
         return bool(self._libc.inotify_add_watch(self._fd, os.fsencode(directory), changes) >= 0)
+
+    @staticmethod
+    def allowance() -> int:
+        """How many watches all processes of this user may have together. Raises OSError."""
+        return int(Path("/proc/sys/fs/inotify/max_user_watches").read_bytes())
+
+    def watch_writes(self, directory: str) -> int:
+        """Watch a directory's names, and each write to its files. Returns the watch. Raises OSError."""
+        changes = _CHANGES | _CONTENTS | _IN_MODIFY | _IN_DONT_FOLLOW
+        watch: int = self._libc.inotify_add_watch(self._fd, os.fsencode(directory), changes)
+        if watch < 0:
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        return watch
+
+    def events(self) -> Iterator[Change]:
+        """Take the oldest changes. The descriptor stays readable if there are more."""
+        with suppress(BlockingIOError):
+            data, at = os.read(self._fd, _READ_BYTES), 0
+            while at < len(data):
+                watch, mask, length = _EVENT.unpack_from(data, at)
+                at += _EVENT.size + length
+                yield Change(
+                    watch,
+                    os.fsdecode(data[at - length : at].rstrip(b"\0")),
+                    changes_names=bool(mask & _CHANGES),
+                    adds_directory=bool(mask & _IN_ISDIR and mask & (_IN_CREATE | _IN_MOVED_TO)),
+                    is_last=bool(mask & _IN_IGNORED),
+                )
 
     def clear(self) -> None:
         """Discard the changes so far, so that the descriptor is readable only after the next one."""

@@ -18,6 +18,7 @@ from ctdbpy.client.remote.messages import message_class, new_message
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
+from tests.tidy.tree import ROOT
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -41,7 +42,7 @@ SAMPLES: dict[str, Any] = {
     "level": "NOTICE",
     "state": "up",
     "mode": "readonly",
-    "only_new": True,
+    "path": "/cluster",
     "dry_run": True,
 }
 #: These come last, in this order. Before them, changes and their opposites follow each other by themselves.
@@ -133,7 +134,7 @@ def call(channel: grpc.Channel, service: str, method: Any) -> str:
             request.records.add(key=b"key", value=b"value")
     answer = message_class(method.output_type.full_name)
     kind: Callable[..., Any] = channel.unary_unary
-    if method.name in ("Watch", "Traverse"):
+    if method.name in ("Watch", "Follow", "Traverse"):
         kind = channel.unary_stream
     called = kind(
         f"/{method.containing_service.full_name}/{method.name}",
@@ -141,8 +142,10 @@ def call(channel: grpc.Channel, service: str, method: Any) -> str:
         answer.FromString,
     )
     try:
-        if method.name == "Watch":
-            called(request, timeout=0.2).cancel()
+        if method.name in ("Watch", "Follow"):
+            stream = called(request, timeout=30)
+            assert next(stream).ByteSize()
+            stream.cancel()
         elif method.name == "Traverse":
             assert sum(len(each.records) for each in called(request, timeout=30))
         else:
@@ -165,7 +168,8 @@ def test_a_client_finds_and_calls_every_method_by_reflection(cluster: Cluster) -
             for service in services
             for method in server.methods(service)
         }
-        assert len(methods) > 50
+        protos = "".join(path.read_text() for path in (ROOT / "ctdbpy/api/v1").glob("*.proto"))
+        assert len(methods) == protos.count("\n  rpc ")
         order = [*FIRST, *(name for name in methods if name not in (*FIRST, *LAST)), *LAST]
         failed = {
             name: why for name in order if (why := call(channel, name.partition(".")[0], methods[name]))

@@ -36,6 +36,7 @@ def test_every_program_has_a_page() -> None:
         ("ctdbpyd.8", "ctdbpy/daemon/start.py"),
         ("ctdbd.8", "ctdbpy/daemon/ctdbd.py"),
         ("ctdbpy-exporter.8", "ctdbpy/api/exporter.py"),
+        ("ctdbpy-watch.8", "ctdbpy/api/changes/watcher.py"),
         ("ctdbpy-api.8", "ctdbpy/api/server.py"),
         ("ctdbpy-cache.8", "ctdbpy/cache/__main__.py"),
     ],

@@ -99,6 +99,7 @@ def test_every_program_prints_its_usage(package: Path) -> None:
         "ctdbpy-api",
         "ctdbpy-cache",
         "ctdbpy-exporter",
+        "ctdbpy-watch",
         "ctdbpyd",
         "ltdbtool",
         "onnode",

@@ -1,0 +1,138 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Adds up the reports of all watchers, and decides whether a stream may call itself complete. No I/O."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import PurePosixPath
+from typing import Final
+
+from ctdbpy.client.remote.clocks import OtherClock
+from ctdbpy.client.remote.following import Notice
+from ctdbpy.wire.changes import ChangeReport
+
+#: If a watcher or the daemon is behind by more than this, streams are not complete.
+LATE_S: Final = 2.0
+_FORGET_S: Final = 60.0
+#: So many inodes wait for one reader, about 1 MB. A reader that is further behind gets a gap instead.
+WAITING_MAX: Final = 16_384
+
+
+@dataclass(frozen=True, slots=True)
+class Members:
+    """The nodes in service, each as people call it. problem: Why this node cannot be sure of them."""
+
+    nodes: Mapping[int, str] = field(default_factory=dict)
+    generation: int = 0
+    problem: str = ""
+
+
+@dataclass(slots=True, eq=False)
+class Reader:
+    """One stream. basis: What its last notice relied on, None if changes may have been missed since."""
+
+    path: PurePosixPath
+    wake: Callable[[], None]
+    inodes: set[int] = field(default_factory=set)
+    basis: tuple[int, ...] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Watcher:
+    """run: Stays the same for as long as no report is missing, and none has a problem."""
+
+    last: ChangeReport
+    clock: OtherClock
+    as_of_s: float
+    run: int
+
+
+class Ledger:
+    """What this node knows of all watchers, and what each reader has yet to be told."""
+
+    def __init__(self) -> None:
+        self.readers: set[Reader] = set()
+        self._watchers: dict[tuple[int, PurePosixPath], _Watcher] = {}
+        self._runs = itertools.count()
+        self._members = Members(problem="the stream has just begun")
+        self._members_s = 0.0
+        self._members_run = next(self._runs)
+
+    def note_members(self, asked_s: float, members: Members) -> None:
+        """Take what the daemon has said about the cluster."""
+        self._members_s = asked_s
+        self._watchers = {
+            key: each for key, each in self._watchers.items() if asked_s - each.as_of_s < _FORGET_S
+        }
+        if members != self._members:
+            # A node that has left may have changed files that it has not reported.
+            self._members, self._members_run = members, next(self._runs)
+            for reader in self.readers:
+                reader.wake()
+
+    def note_report(self, now_s: float, node: int, report: ChangeReport) -> None:
+        """Take a watcher's report."""
+        path, there_s = PurePosixPath(report.path), report.as_of_us / 1e6
+        known = self._watchers.get((node, path))
+        clock, run, is_news = OtherClock(there_s, now_s), next(self._runs), True
+        if known is not None and known.last.session == report.session:
+            clock = known.clock
+            if report.number == known.last.number + 1 and report.problem == known.last.problem:
+                run, is_news = known.run, bool(report.inodes)
+        self._watchers[node, path] = _Watcher(report, clock, clock.here_s(there_s, now_s), run)
+        for reader in self.readers if is_news else ():
+            if reader.path.is_relative_to(path):
+                reader.inodes.update(report.inodes)
+                if len(reader.inodes) > WAITING_MAX:
+                    reader.inodes, reader.basis = set(), None
+                reader.wake()
+
+    def notice(self, now_s: float, reader: Reader) -> Notice:
+        """What a reader has to be told now."""
+        inodes, before = tuple(reader.inodes), reader.basis
+        reader.inodes, reader.basis = set(), None
+        chosen = {node: self._best(now_s, node, reader.path) for node in self._members.nodes}
+        if reason := self.own_problem(now_s) or self._doubt(now_s, chosen, reader.path):
+            return Notice(inodes, reason=reason)
+        watchers = [each for each in chosen.values() if each is not None]
+        reader.basis = (self._members_run, *(each.run for each in watchers))
+        return Notice(
+            inodes,
+            has_gap=reader.basis != before,
+            is_complete=True,
+            as_of_s=min(self._members_s, *(each.as_of_s for each in watchers)),
+            root=next((each.last.root for each in watchers if each.last.path == str(reader.path)), 0),
+        )
+
+    def own_problem(self, now_s: float) -> str:
+        """Why this node cannot speak for the cluster, "" if it can."""
+        if not self._members.problem and now_s - self._members_s > LATE_S:
+            return "the daemon of the asked node does not answer"
+        return self._members.problem
+
+    def _best(self, now_s: float, node: int, path: PurePosixPath) -> _Watcher | None:
+        """Of a node's watchers at or above a path, the nearest one that works, or else the nearest one."""
+        found = [each for place in (path, *path.parents) if (each := self._watchers.get((node, place)))]
+        return min(found, key=lambda each: bool(_problem_of(now_s, each)), default=None)
+
+    def _doubt(self, now_s: float, chosen: Mapping[int, _Watcher | None], path: PurePosixPath) -> str:
+        """Why changes may be missing, "" if none can be."""
+        roots: dict[str, tuple[int, str]] = {}
+        for node, watcher in chosen.items():
+            name = self._members.nodes[node]
+            if watcher is None:
+                return f"{name} does not watch '{path}'; start ctdbpy-watch there"
+            if problem := _problem_of(now_s, watcher):
+                return f"{name} may miss changes in '{watcher.last.path}': {problem}"
+            root, first = roots.setdefault(watcher.last.path, (watcher.last.root, name))
+            if root != watcher.last.root:
+                return f"'{watcher.last.path}' is another directory on {name} than on {first}; is it mounted?"
+        return ""
+
+
+def _problem_of(now_s: float, watcher: _Watcher) -> str:
+    if now_s - watcher.as_of_s > LATE_S:
+        return "its watcher is silent; see whether ctdbpy-watch runs there, and whether the file system hangs"
+    return watcher.last.problem

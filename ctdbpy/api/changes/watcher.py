@@ -1,0 +1,91 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbpy-watch`: reports to the APIs of all nodes which files of a directory this node changes.
+
+It is a process of its own for two reasons. fanotify needs CAP_SYS_ADMIN, which a network server should
+not have. And if the file system hangs, only the watcher hangs: the APIs notice that and tell the caches.
+"""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import logging
+import os
+import secrets
+import signal
+import sys
+from collections.abc import Sequence
+from contextlib import closing
+from typing import Final
+
+from ctdbpy.api.changes.tree import JUST_BEGUN, Tree
+from ctdbpy.client.connection import Connection
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.changes import ChangeReport
+from ctdbpy.wire.constants import BROADCAST_CONNECTED
+from ctdbpy.wire.srvids import SRVID_CHANGES
+
+log = logging.getLogger("ctdbpy.watch")
+
+#: Without changes, the watcher reports at this interval that it is there.
+BEAT_S: Final = 0.25
+_RETRY_S: Final = 1.0
+_ENDS: Final = (signal.SIGINT, signal.SIGTERM)
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Watch until the process is told to end."""
+    parser = _parser()
+    given = parser.parse_args(argv)
+    if not given.directory or not given.directory.isprintable():
+        parser.error(f"cannot watch {given.directory!r}: that is no printable path")
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
+    for number in _ENDS:
+        signal.signal(number, lambda _number, _frame: sys.exit(0))
+    socket = given.socket or Paths.from_environment(os.environ).socket
+    told = ""
+    while True:
+        try:
+            with Connection(socket) as daemon, closing(Tree(os.path.abspath(given.directory))) as tree:
+                told = ""
+                _report(daemon, tree)
+        except ClientError as error:
+            if str(error) != told:
+                told = str(error)
+                log.warning("not watching: %s", told)
+        if signal.sigtimedwait(_ENDS, _RETRY_S):
+            return 0
+
+
+def _report(daemon: Connection, tree: Tree) -> None:
+    """Report until the daemon is gone. Raises ClientError."""
+    session, told = secrets.randbits(64), JUST_BEGUN
+    for number in itertools.count():
+        look = tree.look()
+        as_of_us = int(look.as_of_s * 1e6)
+        report = ChangeReport(session, number, as_of_us, look.root, tree.path, look.problem, look.inodes)
+        daemon.message(BROADCAST_CONNECTED, SRVID_CHANGES, report.pack())
+        if look.problem != told:
+            told = look.problem
+            if not told:
+                log.info("watching '%s'", tree.path)
+            elif told != JUST_BEGUN:
+                log.warning("changes in '%s' may be missed: %s", tree.path, told)
+        tree.wait(BEAT_S)
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="ctdbpy-watch",
+        description="Tell caches at branch offices which files this node changes. Run it on every node.",
+    )
+    parser.add_argument("directory", metavar="DIRECTORY", help="an exported directory, or one above it")
+    parser.add_argument(
+        "--socket", help="the daemon's socket (default: CTDB_SOCKET, or /run/ctdb/ctdbd.socket)"
+    )
+    return parser
+
+
+if __name__ == "__main__":
+    sys.exit(main())
