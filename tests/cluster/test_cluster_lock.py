@@ -230,6 +230,24 @@ def test_a_node_without_the_cluster_file_system_never_leads_during_a_rolling_res
     assert trio.wait_one_cluster(trio.lab.nodes) != odd
 
 
+def test_a_node_with_an_empty_mount_point_is_named_until_it_has_its_file_system(trio: Stand) -> None:
+    """It finds no lock at all, so it never finds the leader's lock free."""
+    leader = trio.wait_one_cluster(trio.lab.nodes)
+    odd = others(trio, leader)[0]
+
+    def is_named() -> bool:
+        trio.cluster.tool(leader, "recover")  # Each recovery checks the lock.
+        said = trio.lab.run(leader, ["ctdbctl", "status"], timeout_s=LIMIT_S, check=False).stdout
+        return f"WARNING: node {odd[1:]}: cannot take cluster lock" in said
+
+    trio.lab.run(odd, ["mount", "-t", "tmpfs", "none", "/cluster"], timeout_s=LIMIT_S)
+    try:
+        wait_until("status names the node", is_named, timeout_s=LIMIT_S)
+    finally:
+        trio.lab.run(odd, ["umount", "/cluster"], timeout_s=LIMIT_S)
+    wait_until("status no longer names it", lambda: not is_named(), timeout_s=LIMIT_S)
+
+
 def test_the_death_of_the_lock_helper_loses_the_lock(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     before = trio.generation(old)

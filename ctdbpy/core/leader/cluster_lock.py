@@ -335,9 +335,11 @@ class ClusterLock:
         elif answer.outcome is LockOutcome.CONTENDED:
             state.lock.view = seen(state.leader) if is_led else ""
         else:
-            self._say(
-                LogLevel.WARNING, f"checking {self.name} failed: {answer.text or 'no reason was given'}"
-            )
+            why = answer.text or "no reason was given"
+            self._say(LogLevel.WARNING, f"checking {self.name} failed: {why}")
+            # A lock program is not checked regularly, so its trouble would outlast the cause.
+            if not self.is_program:
+                state.trouble(_TROUBLE, f"cannot take {self.name}: {why}")
         if check.waited:
             self._let_go(check, reason)
         elif check.is_patrol:
