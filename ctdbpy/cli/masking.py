@@ -34,7 +34,7 @@ _CHAP: Final = re.compile(r"((?:incoming|outgoing)user[ \t]+\S+[ \t]+)\S+", re.I
 #: A program and its arguments: the value of `fence command`, or a fence agent (fence_*).
 _FENCE: Final = re.compile(
     r"(?P<program>(?:fence command[\"']?[ \t]*[:=][ \t]*[\"']?[^\s\"']+|[\w./-]*\bfence_\w+))"
-    r"(?P<arguments>[ \t]+[^\"'}\n]+)",
+    r"(?P<arguments>[ \t]+[^}\n]+)",
     re.I,
 )
 #: Arguments of a fence command that are not secret: options, numbers, addresses, paths and actions.

@@ -44,6 +44,8 @@ SECRET = "hunter2-Geheim"
         f"incominguser john {SECRET}",
         f"fence command = fence_ipmilan -a 10.0.0.5 -l admin -p {SECRET} --lanplus",
         f"fence command = /etc/ctdbpy/fence {SECRET}",
+        f"fence command = /etc/ctdbpy/fence -p '{SECRET}'",
+        f'fence_ipmilan -l "admin" -p "one {SECRET}"',
         f"FENCE='fence_ipmilan -l admin -p{SECRET}'",
         f"cluster: {{fence command: /usr/sbin/fence_apc -p {SECRET}}}",
         f"-----BEGIN RSA PRIVATE KEY-----\n{SECRET}\n-----END RSA PRIVATE KEY-----\nother",
