@@ -141,7 +141,7 @@ class Tunables(Structure):
 
         Raises:
             KeyError: there is none of that name.
-            ValueError: the value is no unsigned number of 32 bits.
+            ValueError: the value is not an unsigned number of 32 bits.
         """
         if not 0 <= value <= 0xFFFFFFFF:
             raise ValueError(f"cannot set tunable {name!r}: {value} is not from 0 to {0xFFFFFFFF}")
@@ -302,11 +302,11 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "free in a file beyond which it is repacked, unless it has more than 20000 records",
     ),
     _obsolete("VacuumLimit", "vacuum_limit"),
-    _live(
+    _idle(
         "MaxQueueDropMsg",
         "max_queue_depth_drop_msg",
         "packets",
-        "queued for a client at which it is disconnected",
+        "a client is disconnected when 256 MiB wait for it",
     ),
     _live("AllowUnhealthyDBRead", "allow_unhealthy_db_read", "flag", "1: unhealthy databases may be read"),
     _live("StatHistoryInterval", "stat_history_interval", "s", "each entry of the statistics history covers"),

@@ -161,7 +161,8 @@ def test_every_tunable_with_an_effect_is_read_somewhere() -> None:
     texts = [
         each.read_text() for each in package.rglob("*.py*") if each.suffix in (".py", ".pyx") and each != own
     ]
-    words = set(re.findall(r"\w+", "\n".join(texts)))
+    without_comments = re.sub(r"#.*", "", "\n".join(texts))
+    words = set(re.findall(r"\w+", without_comments))
     unread = {spec.name for spec in ALL if not spec.obsolete and not {spec.field, spec.name} & words}
     assert unread <= {spec.name for spec in ALL if spec.is_idle}
     assert not any(spec.field in words for spec in ALL if spec.is_idle)
