@@ -176,7 +176,7 @@ def _heartbeats(connection: Connection) -> Iterator[Metric]:
     )
     refused = CounterMetricFamily(
         "ctdbpy_heartbeats_refused",
-        "Refused heartbeats, by sender and reason. The node is empty for senders that are no nodes.",
+        "Refused heartbeats, by sender and reason. The node is empty for senders that are not nodes.",
         labels=["node", "reason"],
     )
     for sender in found.entries:

@@ -116,7 +116,7 @@ def _tell(session: Session, ends: tuple[str, ...], node: int | None, opcode: Con
         known = {each.address for each in addresses_of(connection, number)}
         for each in pairs:
             if replace(each.dst, port=0) not in known:
-                raise ClientError(f"cannot use {each.dst.host}: it is no public address of node {number}")
+                raise ClientError(f"cannot use {each.dst.host}: it is not a public address of node {number}")
         for each in pairs:
             connection.ask(opcode, each, destnode=number)
     count = "1 connection is" if len(pairs) == 1 else f"{len(pairs)} connections are"

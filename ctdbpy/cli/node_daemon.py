@@ -183,4 +183,4 @@ def _integer(text: str) -> int:
     try:
         return int(text, 0)
     except ValueError:
-        raise ClientError(f"cannot use '{text}': it is no number") from None
+        raise ClientError(f"cannot use '{text}': it is not a number") from None

@@ -130,7 +130,7 @@ def _test(session: Session, options: Options, which: str, nodes_file: str | None
 
     if not options.path.startswith("/"):
         raise click.UsageError(
-            f"'{options.path}' is no full path, and nodes have different working directories"
+            f"'{options.path}' is not a full path, and nodes have different working directories"
         )
     table.select(options.only)
     commands: dict[int, tuple[str, list[str]]] = {}

@@ -82,7 +82,7 @@ def own_node(file: ClusterFile, own: Path, is_ours: Callable[[str], bool] | None
                 return node
         known = ", ".join(node.name or str(node.number) for node in nodes)
         raise ConfigError(
-            f"cannot use '{own}:1': '{named.strip()}' is no node of '{file.source}'; write one of {known}"
+            f"cannot use '{own}:1': '{named.strip()}' is not a node of '{file.source}'; write one of {known}"
         )
     for node in nodes:
         if (is_ours or host_has)(node.address):

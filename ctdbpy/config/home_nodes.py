@@ -47,7 +47,7 @@ def homes_without_effect(path: Path, nodes: Collection[int], addresses: Collecti
         if home.pnn not in nodes:
             yield f"{where} has its home at node {home.pnn}, and there is no such node"
         elif home.address not in addresses:
-            yield f"{where} is no public address; list it in public_addresses, or remove the line"
+            yield f"{where} is not a public address; list it in public_addresses, or remove the line"
 
 
 def read_homes(text: str, source: str) -> tuple[Home, ...]:

@@ -44,7 +44,7 @@ def read_keys(path: Path) -> tuple[ClusterKey, ...]:
 def _check(status: os.stat_result, path: Path) -> None:
     if not stat.S_ISREG(status.st_mode):
         raise ConfigError(
-            f"cannot use '{path}': it is no file; remove it, and copy the file from another node"
+            f"cannot use '{path}': it is not a file; remove it, and copy the file from another node"
         )
     mode = stat.S_IMODE(status.st_mode)
     # In tests the daemon may belong to another user.

@@ -45,7 +45,8 @@ def truth(text: str) -> bool:
 def whole_number(text: str, unit: str = "") -> int:
     """Parse a quantity and convert it to `unit`: s, ms or us for times, bytes for sizes, flag for yes and no.
 
-    Raises Invalid if the text is no number, has a unit of another kind, or is no whole number of `unit`.
+    Raises Invalid if the text is not a number, has a unit of another kind, or is not a whole number of
+    `unit`.
     """
     text = text.strip()
     if unit == "flag" and text.lower() in _WORDS:
@@ -63,7 +64,7 @@ def whole_number(text: str, unit: str = "") -> int:
     if found[2]:
         number = number * units[found[2].lower()] / units[{"bytes": "b"}.get(unit, unit)]
     if number.denominator != 1:
-        raise Invalid(f"it is no whole number of {_NAMES.get(unit, 'them')}")
+        raise Invalid(f"it is not a whole number of {_NAMES.get(unit, 'them')}")
     return int(number)
 
 

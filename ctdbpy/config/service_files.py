@@ -110,7 +110,7 @@ def _syntax_errors(text: str, path: Path) -> Iterator[str]:
     except (OSError, subprocess.TimeoutExpired):
         return
     if read.returncode:
-        said = (read.stderr.decode(errors="replace").splitlines() or ["it is no shell text"])[0]
+        said = (read.stderr.decode(errors="replace").splitlines() or ["it is not shell text"])[0]
         found = _SYNTAX.fullmatch(said)
         line, reason = (found[1], found[2]) if found else ("1", said)
         yield f"{path}:{line}: the shell cannot read it, so no event script runs: {reason}"
@@ -182,7 +182,7 @@ def _check_lists(named: _Named, configuration: Configuration | None) -> Iterator
         private = {node.address for node in configuration.nodes} if configuration else set()
         for member in members if private else ():
             if member.address not in private:
-                yield Remark(f"{path}: '{member.address}' is no node's private address")
+                yield Remark(f"{path}: '{member.address}' is not a node's private address")
     name = "CTDB_PER_IP_ROUTING_CONF"
     path = named.file("13.per_ip_routing", name)
     if path is not None and str(path) != AUTO:

@@ -60,7 +60,7 @@ class NodeHistory:
             standing[NodeFlag(0)] = event
 
     def suppose(self, wall_us: int, pnn: int, flag: NodeFlag, text: str) -> None:
-        """Set the reason for a flag that a node has from the start. This is no event."""
+        """Set the reason for a flag that a node has from the start. This is not an event."""
         reason = Reason(wall_us, pnn, self._pnn, int(flag), FLAGS, reason_text(text))
         self._standing.setdefault(pnn, {})[flag] = reason
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Has lost nodes switched off by their fence devices, and asks the devices whether they could do it.
+"""Switches lost nodes off by their fence devices, and asks the devices whether they could do it.
 
 The core decides which node is fenced, and at which attempt: the first one uses the first device of the node,
 the next one the next. It looks again before each attempt whether this node still leads.

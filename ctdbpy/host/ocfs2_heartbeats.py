@@ -190,7 +190,7 @@ class _Files:
     def _inode(self, number: int) -> bytes:
         block = self._block(number)
         if not block.startswith(_INODE):
-            raise self.damaged(f"block {number} is no inode")
+            raise self.damaged(f"block {number} is not an inode")
         return block
 
     def _block(self, number: int) -> bytes:

@@ -242,7 +242,7 @@ def _talk(answer: bytes) -> _Talk:
 
 
 def _elements(verb: str, sets: tuple[str, ...], address: bytes, ports: Collection[int]) -> str:
-    """Return commands that add or delete an address and its ports. Deleting missing elements is no error."""
+    """Return commands that add or delete an address and its ports. Missing elements may be deleted."""
     family = 4 if len(address) == 4 else 6
     names = ", ".join(f"{text_of(address)} . {port}" for port in sorted(ports))
     lines = []

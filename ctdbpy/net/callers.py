@@ -2,8 +2,8 @@
 """Incoming connections from a node's address that are not in use yet.
 
 Anything on that machine can connect: a port scanner, `nc -z`, a monitoring check. A caller proves by a
-handshake with the cluster key that it is the node's daemon. Without keys, its first packet has to do. The
-packet's header is read here without removing it, so that the record engine can read the whole packet.
+handshake with the cluster key that it is the node's daemon. Without keys, its first packet is the only proof.
+The packet's header is read here without removing it, so that the record engine can read the whole packet.
 """
 
 from __future__ import annotations
@@ -189,7 +189,7 @@ def _is_closed(connection: socket.socket) -> bool:
 
 
 def why_not_of(head: bytes, pnn: int) -> str:
-    """Say why these first bytes are no packet of this node; empty if they are one."""
+    """Say why these first bytes are not a packet of this node; empty if they are one."""
     try:
         header = peek_header(head)
     except ProtocolError as error:

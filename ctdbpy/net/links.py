@@ -260,7 +260,7 @@ class Links:
         peer.outgoing = self._hand_over(peer.pnn, True, connection, tls)
         peer.outgoing_is_secure = tls is not None
         peer.outgoing_since_s = self._now_s()
-        # This also shows the other node at once that it is no port check, and whether it is plain.
+        # This also shows the other node at once that it is not a port check, and whether it is plain.
         self._tell_keys(peer.pnn, self._security.key_ids())
         caller = self._callers.best(peer.pnn)
         if caller is not None:

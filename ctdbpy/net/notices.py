@@ -27,7 +27,7 @@ SIGHTS: Final = ("unknown", "live", "still", "stalled", "gone", "silent")
 
 #: Why heartbeats are refused, by their number in a notice; the names are those of `core.inputs.Refused`.
 REFUSALS: Final = ("", "unsigned", "foreign", "forged", "old", "strange")
-#: In place of a node's number: a sender that is no node.
+#: In place of a node's number: a sender that is not a node.
 STRANGERS: Final = 256
 
 _SEEN, _LEASE_LOST, _LEASE_HELD, _PAUSED, _BLOCKED, _SIGNATURES, _REFUSED = range(1, 8)
@@ -43,7 +43,7 @@ def decode(notice: bytes) -> Event:
     ("blocked", pnn, True if the node's heartbeats arrive only by its link),
     ("signatures", pnn, True if the node signs its heartbeats), or
     ("refused", sender, one of REFUSALS, how many since the guard began). The sender is a node's number, or
-    the address of a host that is no node.
+    the address of a host that is not a node.
     """
     kind, sight, reason, count, pnn, first, second, *more = NOTICE.unpack(notice)
     if kind == _SEEN:

@@ -210,7 +210,7 @@ def _port_in(found: bytes) -> int:
         _host, high, low = found.decode("ascii").rsplit(".", 2)
         return int(high) << 8 | int(low)
     except ValueError:
-        raise ServiceError(f"the port mapper answers with {found!r}, which is no address") from None
+        raise ServiceError(f"the port mapper answers with {found!r}, which is not an address") from None
 
 
 def encode_call(

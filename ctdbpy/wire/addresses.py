@@ -45,7 +45,7 @@ class SockAddr(Structure):
         """Make an address with canonical text. An IPv4 address mapped into IPv6 becomes the IPv4 address.
 
         Raises:
-            ProtocolError: `host` is no address.
+            ProtocolError: `host` is not an address.
         """
         return cls.unpack(cls(host, port).pack()).canonical()
 

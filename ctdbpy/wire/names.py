@@ -30,7 +30,7 @@ def why_not_interface(name: str) -> str:
 def why_not_file(name: str) -> str:
     """Say why a database, and so its file, cannot have this name; empty if it can."""
     if not name or "/" in name or name in (".", ".."):
-        return "it is no name for a file"
+        return "it is not a name for a file"
     if len(name.encode("utf-8", "surrogateescape")) > DATABASE_NAME_MAX:
         return f"it is longer than {DATABASE_NAME_MAX} bytes"
     return ""

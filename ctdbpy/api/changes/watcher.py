@@ -39,7 +39,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser = _parser()
     given = parser.parse_args(argv)
     if not given.directory or not given.directory.isprintable():
-        parser.error(f"cannot watch {given.directory!r}: that is no printable path")
+        parser.error(f"cannot watch {given.directory!r}: that is not a printable path")
     logging.basicConfig(level=logging.INFO, format="%(message)s")
     for number in _ENDS:
         signal.signal(number, lambda _number, _frame: sys.exit(0))

@@ -70,7 +70,7 @@ def read(cluster: Cluster) -> Reading:
     """Read the counters of all nodes."""
     connection, nodes = cluster.connection, connected(cluster.nodes())
     counted = connection.controls(Control.STATISTICS, nodes=nodes, timeout_s=PATIENCE_S)
-    # No node has this number of clients, so all answer at once.
+    # A node delays its answer while it has the given number of connections. None has this many.
     served = connection.controls(Control.GET_CONNECTIONS, 0xFFFFFFFF, nodes=nodes, timeout_s=PATIENCE_S)
     return Reading(
         at=moment(time.time_ns() // 1000),

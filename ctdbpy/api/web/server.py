@@ -251,7 +251,7 @@ async def _add_headers(_request: web.Request, answer: web.StreamResponse) -> Non
 
 
 async def _json(request: web.Request) -> Mapping[str, Any]:
-    """The body. Raises HTTPBadRequest if it is no JSON object, or comes from a form."""
+    """The body. Raises HTTPBadRequest if it is not a JSON object, or comes from a form."""
     try:
         body = await request.json() if request.content_type == "application/json" else None
     except ValueError:

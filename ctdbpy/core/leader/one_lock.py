@@ -213,7 +213,7 @@ class OneLock:
             )
         state.lock.doubt = text
         self._since_s, self._leader, self._disk = state.now_s, state.leader, state.lock.disk
-        # The lock may look free while it passes from one node to another, so this is no error yet. If the
+        # The lock may look free while it passes from one node to another, so this is not an error yet. If the
         # doubt lasts, `settle` logs an error when this node is left out.
         is_certain = state.is_leader or state.lock.view == NO_LOCK
         state.log(LogLevel.ERROR if is_certain else LogLevel.INFO, f"this node may not lead: {text}")

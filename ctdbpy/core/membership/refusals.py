@@ -66,7 +66,7 @@ class Refusals:
             return
         self._again_s[sender] = state.now_s + AGAIN_S
         if pnn == UNKNOWN_PNN:
-            host = f"a host that is no node ({seen.source or 'unknown'})"
+            host = f"a host that is not a node ({seen.source or 'unknown'})"
             text = f"{host} sends datagrams to the port for heartbeats"
         else:
             text = f"refused heartbeats from the address of node {pnn}: they {_TEXTS[seen.reason]}"

@@ -33,7 +33,7 @@ BUFFERS_AHEAD: Final = 8
 PACE_HOLD: Final = b"\1"
 PACE_GO_ON: Final = b"\0"
 PACE_HOLD_S: Final = 1.0
-#: How long this node waits until databases are frozen that it had when it was banned or stopped.
+#: How long a banned or stopped node waits for its databases to freeze before it offers their copies.
 LEFT_S: Final = 0.15
 _NO_HEALTHY_NODES: Final = "NO-HEALTHY-NODES - "
 
@@ -200,7 +200,7 @@ class Freezes:
         return await self._send(database, lmaster, asker, srvid)
 
     async def left(self) -> list[Database]:
-        """Frozen volatile databases that still have the records of when this node was banned or stopped.
+        """Frozen volatile databases that have not changed since this node was banned or stopped.
 
         Other nodes wait for this, so a database that is not frozen within `LEFT_S` is missing.
         """

@@ -14,7 +14,7 @@ from tests.unit.cli.conftest import Run
     ("words", "code", "said"),
     [
         ([], 2, "name the directory where the cluster file system is mounted"),
-        (["cluster"], 2, "'cluster' is no full path"),
+        (["cluster"], 2, "'cluster' is not a full path"),
         (
             ["/", "--tests", "lock"],
             1,

@@ -117,7 +117,7 @@ def test_a_host_is_the_first_node_with_one_of_its_addresses(tmp_path: Path) -> N
         own_node(file, tmp_path / "node", lambda _address: False)
     (tmp_path / "node").write_text("1\n")
     with pytest.raises(
-        ConfigError, match=r"node:1': '1' is no node of 'cluster\.yaml'; write one of alpha, beta"
+        ConfigError, match=r"node:1': '1' is not a node of 'cluster\.yaml'; write one of alpha, beta"
     ):
         own_node(file, tmp_path / "node")
 

@@ -92,4 +92,4 @@ def test_a_damaged_file_is_refused_in_one_line(path: Path, data: bytes, reason: 
 
 def test_what_is_no_file_is_refused(path: Path) -> None:
     os.mkfifo(path, 0o400)
-    assert "it is no file" in refusal(path)
+    assert "it is not a file" in refusal(path)

@@ -154,7 +154,7 @@ def test_files_named_by_options_are_checked(paths: Paths) -> None:
     (paths.etc / "natgw_nodes").write_text("10.0.0.3\n")
     (paths.etc / "routes").write_text("192.0.2.1\n")
     assert mistakes(paths) == [
-        "natgw_nodes: '10.0.0.3' is no node's private address",
+        "natgw_nodes: '10.0.0.3' is not a node's private address",
         f"cannot use line 1 of '{paths.etc}/routes': '192.0.2.1' is no 'ADDRESS NETWORK/BITS [GATEWAY]'",
     ]
 
@@ -167,4 +167,4 @@ def test_a_home_without_effect_causes_a_warning(paths: Paths) -> None:
     assert first == Remark(
         f"{paths.home_nodes}:1: '192.0.2.1' has its home at node 7, and there is no such node", False
     )
-    assert second.text.startswith(f"{paths.home_nodes}:2: '192.0.2.9' is no public address")
+    assert second.text.startswith(f"{paths.home_nodes}:2: '192.0.2.9' is not a public address")

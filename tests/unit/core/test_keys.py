@@ -152,7 +152,9 @@ def test_the_address_of_a_stranger_is_named() -> None:
     harness = Harness(several_nodes(2))
     harness.effects.clear()
     harness.give(HeartbeatsRefused("10.0.0.9", "strange", 1))
-    assert lines(harness) == ["a host that is no node (10.0.0.9) sends datagrams to the port for heartbeats"]
+    assert lines(harness) == [
+        "a host that is not a node (10.0.0.9) sends datagrams to the port for heartbeats"
+    ]
 
 
 def test_nodes_that_the_guard_does_not_know_yet_are_no_strangers() -> None:

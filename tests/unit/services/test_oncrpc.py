@@ -204,7 +204,7 @@ def test_the_ipv6_port_comes_from_a_port_mapper_that_supports_ipv6(
 
 @pytest.mark.parametrize(
     ("found", "reason"),
-    [(b"", "knows no version 1 of it"), (b"::1", "answers with b'::1', which is no address")],
+    [(b"", "knows no version 1 of it"), (b"::1", "answers with b'::1', which is not an address")],
 )
 def test_a_service_without_an_ipv6_port_is_reported(
     monkeypatch: pytest.MonkeyPatch, found: bytes, reason: str
