@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.lab import HostProcess, Lab, wait_until
-from tests.cluster.nfs_stage import ROOT
+from tests.cluster.nfs_stage import ROOT, for_this_release
 
 SERVER: Final = "n0"
 OFFICE: Final = "c0"
@@ -46,7 +46,7 @@ class Stage:
     def start_server(self) -> None:
         etc = self.lab.path(SERVER, "/etc")
         (etc / "ganesha").mkdir(exist_ok=True)
-        (etc / "ganesha" / "ganesha.conf").write_text(_CONFIGURATION, encoding="ascii")
+        (etc / "ganesha" / "ganesha.conf").write_text(for_this_release(_CONFIGURATION), encoding="ascii")
         # Ganesha finds file systems there. The machine's own file is a link to the kernel's table.
         (etc / "mtab").unlink(missing_ok=True)
         (etc / "mtab").write_text(_MOUNTS, encoding="ascii")

@@ -46,6 +46,12 @@ _NEWER: Final = "Allow_Set_Io_Flusher_Fail = true; Enable_UDP = false;"
 _MOUNTS: Final = "cluster /cluster ext4 rw 0 0\n"
 
 
+def for_this_release(configuration: str) -> str:
+    """A configuration of NFS-Ganesha, with what the installed release needs."""
+    block = "NFS_CORE_PARAM {"
+    return configuration.replace(block, f"{block} {_NEWER}") if server_release() >= 6 else configuration
+
+
 @functools.cache
 def server_release() -> int:
     """The first number of the installed NFS-Ganesha's release."""

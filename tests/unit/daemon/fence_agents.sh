@@ -9,11 +9,12 @@ exec 9>lock
 flock 9
 if [ -x usr/sbin/sbd ]; then exit 0; fi
 rm -f ./*.deb
-packages="fence-agents python3-pexpect python3-ptyprocess python3-pycurl
-    python3-requests python3-urllib3 python3-certifi python3-idna python3-chardet python3-charset-normalizer
-    ipmitool libfreeipmi17 freeipmi-common
-    sbd libaio1 libqb100 libcrmcommon34 libpe-rules26 libpe-status28 libcib27 libcrmservice28 libcrmcluster29
-    libcorosync-common4 libcmap4 libcpg4 libquorum5 libvotequorum8 libltdl7 libpils2 libstonithd26"
+apt-cache show sbd >/dev/null 2>&1 || apt-get -q update >&2
+# Since Debian 13 each agent has a package of its own, and the names of libraries change with every release.
+agents=$(apt-cache pkgnames fence-agents)
+needed=$(apt-get --simulate --no-install-recommends install python3-pexpect python3-pycurl python3-requests ipmitool sbd |
+    awk '$1 == "Inst" { print $2 }')
+packages="$agents $needed ipmitool sbd"
 # shellcheck disable=SC2086 # a list of words
 apt-get -q download $packages >&2
 for package in ./*.deb; do dpkg-deb -x "$package" .; done
