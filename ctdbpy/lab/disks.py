@@ -41,6 +41,8 @@ def prepare(place: Place, host: str, addresses: Mapping[str, str]) -> None:
     _copy_etc(disk / "etc")
     for name in _FORGOTTEN:
         (disk / name).unlink(missing_ok=True)
+    # The machine's cluster file would win over those files, and it may name real disks and watchdogs.
+    _remove(disk / "etc/ctdbpy")
     for name in _DIRECTORIES:
         (disk / name).mkdir(parents=True, exist_ok=True)
     (disk / "var/lib/samba/private").chmod(0o700)
@@ -55,6 +57,13 @@ def prepare(place: Place, host: str, addresses: Mapping[str, str]) -> None:
     # A host reaches no name server. With the machine's settings, each look-up would wait for a timeout.
     _replace(disk / "etc/resolv.conf", "")
     _replace(disk / "etc/nsswitch.conf", _name_switch(disk / "etc/nsswitch.conf"))
+
+
+def _remove(directory: Path) -> None:
+    if directory.is_symlink():
+        directory.unlink()
+    elif directory.exists():
+        shutil.rmtree(directory)
 
 
 def _put_tool(path: Path, module: str) -> None:
