@@ -30,6 +30,12 @@ def _run(event: str, *args: str, timeout_s: int = 20) -> list[str]:
     ]
 
 
+#: Each event that the daemon runs by itself cancels a `monitor`, so this one is run until it has ended.
+_MONITOR = (
+    "while said=$(ctdb event run 30 legacy monitor); status=$?; echo $said | grep -q cancelled; do :; done; "
+    'printf %s "$said"; exit $status'
+)
+
 CONVERSATIONS = {
     "nothing to run": [
         "ctdb event run 10 legacy foo",
@@ -166,7 +172,7 @@ def test_a_node_is_healthy_only_if_its_scripts_succeed(event_pair: Pair) -> None
     for stand in (event_pair.ours, event_pair.debian):
         stand.converse([_script("50.service", '[ ! -e /tmp/sick ] || { echo "no answer"; exit 1; }')])
         # Our runner starts a new script with the next monitor event.
-        stand.converse(["ctdb event run 30 legacy monitor"])
+        stand.converse([_MONITOR])
         cluster = stand.cluster
 
         def status(cluster: Cluster = cluster) -> int:
@@ -189,7 +195,7 @@ DEBIANS = [
     "ctdb event script disable legacy 05.system",
     "ctdb event script enable legacy 06.nfs",
     "ctdb event script list legacy",
-    "ctdb event run 30 legacy monitor",
+    _MONITOR,
     "ctdb scriptstatus",
     "ctdb event script disable legacy 06.nfs",
     "ctdb event script enable legacy 05.system",
