@@ -17,6 +17,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.cli.ctdb.nodes import configured_nodes, nodes_path
+from ctdbpy.config.files import decode_text
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import CtdbpyError
+
 _USAGE: Final = """\
 Usage: onnode [OPTION] ... <NODES> <COMMAND> ...
     -c       run it in the same directory on each node
@@ -88,10 +93,20 @@ def _read_nodes(options: _Options) -> list[str]:
     if options.nodes_file and not path.exists() and not path.is_absolute():
         path = _base() / path
     try:
-        lines = path.read_text().splitlines()
+        if not options.nodes_file and _has_nodes_elsewhere(path):
+            return [_DEAD if node.deleted else node.address for node in configured_nodes()]
+        lines = decode_text(path.read_bytes(), str(path)).splitlines()
+    except CtdbpyError as error:
+        raise _Failed(f"onnode: {error}") from None
     except OSError:
         raise _Failed(f'onnode: unable to open nodes file  "{path}"') from None
-    return [line.split("#", 1)[0].replace(" ", "") for line in lines]
+    return ["".join(line.split("#", 1)[0].split()) for line in lines]
+
+
+def _has_nodes_elsewhere(nodes: Path) -> bool:
+    """True if the daemon takes its nodes from the cluster file or from `nodes list`, not from this file."""
+    paths = Paths.from_environment(os.environ)
+    return (paths.cluster.exists() and paths.nodes == str(nodes)) or nodes_path() != str(nodes)
 
 
 def _select(options: _Options) -> list[str]:

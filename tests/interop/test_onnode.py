@@ -90,3 +90,29 @@ def _say(program: list[str], line: str, environ: dict[str, str]) -> tuple[int, s
 def test_both_onnodes_do_the_same(line: str, environ: dict[str, str]) -> None:
     ours = _say([sys.executable, "-m", "ctdbpy.cli.onnode"], line, environ)
     assert ours == _say(["/usr/bin/onnode"], line, environ)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("nodes", "\ufeff192.0.2.1\r\n#192.0.2.2\r\n\t192.0.2.3\r\n"),
+        ("ctdb.conf", "[cluster]\nnodes list = !BASE/list\n"),
+        (
+            "cluster.yaml",
+            (
+                "nodes:\n- {number: 0, address: 192.0.2.1}\n- {number: 1, deleted: yes}\n"
+                "- {number: 2, address: 192.0.2.3}\n"
+            ),
+        ),
+    ],
+    ids=["Windows", "command", "cluster file"],
+)
+def test_ours_finds_the_nodes_that_the_daemon_finds(
+    name: str, text: str, tmp_path: Path, environ: dict[str, str]
+) -> None:
+    (tmp_path / "nodes").unlink()
+    (tmp_path / "list").write_text("#!/bin/sh\nprintf '192.0.2.1\\n#\\n192.0.2.3\\n'\n")
+    (tmp_path / "list").chmod(0o755)
+    (tmp_path / name).write_text(text.replace("BASE", str(tmp_path)))
+    said = _say([sys.executable, "-m", "ctdbpy.cli.onnode"], "-q 0,2 id", environ | {"CTDB_TEST_MODE": "1"})
+    assert said == (0, "to 192.0.2.1 (closed): id\nto 192.0.2.3 (closed): id")

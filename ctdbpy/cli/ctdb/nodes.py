@@ -211,18 +211,24 @@ def nodes_path() -> str:
     return str(base / "nodes")
 
 
+def configured_nodes() -> tuple[NodeAddress, ...]:
+    """The nodes, from the cluster file if this host has one, else from the nodes file. Raises ConfigError."""
+    paths = Paths.from_environment(os.environ)
+    if not paths.cluster.exists():
+        return load_nodes(nodes_path())
+    # Imported here because YAML is needed only with a cluster file.
+    from ctdbpy.config.configuration import load_cluster_nodes
+
+    return load_cluster_nodes(paths)
+
+
 def nodes_file() -> tuple[NodeAddress, ...]:
-    """The nodes, from the cluster file if this host has one, else from the nodes file."""
+    """`configured_nodes`, with the error text of upstream's tool."""
     path = nodes_path()
     try:
-        paths = Paths.from_environment(os.environ)
-        if not paths.cluster.exists():
-            return load_nodes(path)
-        # Imported here because YAML is needed only with a cluster file.
-        from ctdbpy.config.configuration import load_cluster_nodes
-
-        path = str(paths.cluster)
-        return load_cluster_nodes(paths)
+        if (cluster := Paths.from_environment(os.environ).cluster).exists():
+            path = str(cluster)
+        return configured_nodes()
     except CtdbpyError:
         raise Failed(1, f'Failed to read nodes from "{path}"') from None
 
