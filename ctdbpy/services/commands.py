@@ -37,13 +37,17 @@ def run(
     check: bool = True,
     input: str = "",
     environ: Mapping[str, str] | None = None,
+    title: str = "",
 ) -> Finished:
     """Run a command until it ends. `environ` is added to the script's own environment.
+
+    title: How errors name the command, if not by `argv`.
 
     Does not wait for daemons that the command leaves behind, even if they keep its output open. Raises
     ServiceError if the program cannot be run, if it takes longer than `timeout_s` (it is then killed, and
     left behind if it does not die), or, with `check`, if it fails.
     """
+    title = title or " ".join(argv)
     # Files instead of pipes: a pipe ends only when the last process that has it open has ended.
     given, output, complaints = (os.memfd_create(name) for name in ("given", "output", "complaints"))
     try:
@@ -62,7 +66,7 @@ def run(
             status = process.wait(timeout_s)
         except subprocess.TimeoutExpired:
             _kill(process)
-            raise ServiceError(f"cannot wait for '{' '.join(argv)}': no end within {timeout_s:g} s") from None
+            raise ServiceError(f"cannot wait for '{title}': no end within {timeout_s:g} s") from None
         finished = Finished(status, _text(output), _text(complaints))
     finally:
         for file in (given, output, complaints):
@@ -70,7 +74,7 @@ def run(
     if check and status != 0:
         end = f"exit status {status}" if status > 0 else f"ended by signal {-status}"
         said = f": {finished.last_words}" if finished.last_words else ""
-        raise ServiceError(f"cannot run '{' '.join(argv)}': {end}{said}")
+        raise ServiceError(f"cannot run '{title}': {end}{said}")
     return finished
 
 

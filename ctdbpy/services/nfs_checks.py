@@ -124,12 +124,12 @@ def _look(event: Event, check: Check) -> _Result:
     reason, is_silent = "", False
     try:
         if check.command("check"):
-            commands.run(["sh", "-c", check.command("check")], timeout_s=_COMMAND_LIMIT_S)
+            _shell(event, check.command("check"))
         else:
             _ask(event, check)
     except ServiceError as error:
         reason, is_silent = str(error), isinstance(error, oncrpc.SilenceError)
-    return _Result(reason, is_silent, _statistics(check))
+    return _Result(reason, is_silent, _statistics(event, check))
 
 
 def _ask(event: Event, check: Check) -> None:
@@ -160,12 +160,12 @@ def _speaks_4(address: str) -> bool:
     return True
 
 
-def _statistics(check: Check) -> str:
+def _statistics(event: Event, check: Check) -> str:
     """The output of the check's statistics command; empty if there is none, or if it fails."""
     if not check.command("stats"):
         return ""
     try:
-        return commands.run(["sh", "-c", check.command("stats")], timeout_s=_COMMAND_LIMIT_S).output
+        return _shell(event, check.command("stats"))
     except ServiceError:
         return ""
 
@@ -177,11 +177,23 @@ def _restart(event: Event, check: Check, restart: Callable[[str], None]) -> None
             return
         for verb in ("stop", "debug", "start"):
             if check.command(verb):
-                commands.run(
-                    ["sh", "-c", check.command(verb)], timeout_s=_COMMAND_LIMIT_S, check=verb == "start"
-                )
+                said = _shell(event, check.command(verb), check=verb == "start")
+                if verb == "debug":
+                    event.warnings.extend(said.splitlines())
     except ServiceError as error:
         event.warnings.append(str(error))
+
+
+def _shell(event: Event, line: str, *, check: bool = True) -> str:
+    """Run a command of a check file, which may use the functions of event scripts. Returns its output."""
+    functions = '. "$CTDB_BASE/functions"; ' if (event.base / "functions").exists() else ""
+    return commands.run(
+        ["sh", "-c", functions + line],
+        timeout_s=_COMMAND_LIMIT_S,
+        check=check,
+        environ={"CTDB_BASE": str(event.base)},
+        title=f"sh -c {line}",
+    ).output
 
 
 def _read(file: Path) -> dict[str, Any]:

@@ -427,6 +427,15 @@ def test_a_busy_server_does_not_count_as_dead(nfs: Nfs) -> None:
                 nfs_checks.run(event, [wanted], lambda _name: None, nfs.directory)
 
 
+def test_commands_of_a_check_file_know_the_functions_of_event_scripts(nfs: Nfs) -> None:
+    own = {"check": "die gone", "debug": "type program_stack_traces", "start": "true"}
+    wanted = Check("mine", restart_every=1, commands=tuple((f"service_{k}_cmd", v) for k, v in own.items()))
+    event = Event("monitor", (), nfs.base, nfs.state, {})
+    with pytest.raises(ServiceError, match=r": gone \(1 failure"):
+        nfs_checks.run(event, [wanted], lambda _name: None, nfs.directory)
+    assert event.warnings[1].endswith(" function")
+
+
 def test_a_check_file_from_any_editor_has_the_same_meaning(nfs: Nfs) -> None:
     text = '\ufeff# nfs\r\nversion = "3 4"\r\n\r\nunhealthy_after = 2\r\n'
     file = nfs.checks / "20.nfs.check"
