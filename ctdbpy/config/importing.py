@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -36,6 +37,7 @@ _Value = TypeVar("_Value")
 
 #: Settings that name a script in the configuration directory. Only the file name is taken over.
 _SCRIPTS: Final = ("lock_debug_script", "event_debug_script")
+_ABOUT_A_LINE: Final = re.compile(r":\d+'?: ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +70,7 @@ def import_nodes(directories: Mapping[int | None, Paths], source: str, base: Pat
 
     Raises ConfigError if the files have mistakes, cannot be taken over or belong to different clusters.
     """
-    old = {number: read_old_variables(paths) for number, paths in directories.items()}
+    old = {number: read_old_variables(paths, base or paths.etc) for number, paths in directories.items()}
     read = {number: _load(paths, old[number]) for number, paths in directories.items()}
     first = next(iter(read.values()))
     listed = first.nodes
@@ -130,8 +132,10 @@ def _load(paths: Paths, old: OldVariables) -> Configuration:
     """Load the current files of a node, and add the values from files of before Samba 4.9."""
     configuration = load_files(replace(paths, nodes=old.nodes or paths.nodes))
     settings, tunables = old.into(configuration.settings, configuration.tunables)
-    # Drop the warnings that the old files are ignored: their values are taken over here.
-    warnings = () if old.files else configuration.warnings
+    warnings = configuration.warnings
+    if old.files:
+        # The old values are taken over here. So only warnings about lines of the other files still hold.
+        warnings = tuple(text for text in warnings if _ABOUT_A_LINE.search(text))
     return replace(configuration, settings=settings, tunables=tunables, warnings=warnings)
 
 

@@ -44,6 +44,10 @@ TUNABLES: Final = {
     "tdbmutexenabled": Today("database", "tdb mutexes", "0", "false"),
     "disableipfailover": Today("failover", "disabled", "1", "true"),
 }
+#: Old tunables that chose how addresses are distributed, and the IPAllocAlgorithm that does so today.
+ALGORITHMS: Final = {("deterministicips", "1"): "0"}
+#: Tunables that not even upstream's table has any more. A similar name of today means something else.
+FORGOTTEN_TUNABLES: Final = frozenset({"noiptakeoverondisabled", "monitorretry"})
 #: Names that ctdb.conf had from 4.9 to 4.15, and names that users often write by mistake.
 RENAMED: Final = {
     "recmaster capability": "[cluster] leader capability",

@@ -7,6 +7,7 @@ them, and `ctdbctl config import` takes them over.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -16,7 +17,7 @@ from ctdbpy.config.files import read_text
 from ctdbpy.config.inifile import Option, parse_items
 from ctdbpy.config.old_names import GONE, LIMITS, SCRIPTS, SETTINGS, TUNABLES, Today, advice
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.script_options import parse_plain_options
+from ctdbpy.config.script_options import parse_plain_options, unread_options
 from ctdbpy.config.settings import Settings
 from ctdbpy.config.table import SETTINGS as SPECS
 from ctdbpy.config.tunables_file import read_tunable
@@ -24,6 +25,7 @@ from ctdbpy.config.values import Context, Invalid, Value
 from ctdbpy.wire.tunables import Tunables
 
 _SPECS: Final = {(spec.section, spec.option): spec for spec in SPECS}
+_VARIABLE: Final = re.compile(r"^[^#\n]*\bCTDB_\w+[ \t]*=", re.MULTILINE)
 
 
 @dataclass(slots=True)
@@ -63,30 +65,43 @@ def old_files(paths: Paths) -> Iterator[tuple[Path, str]]:
         places += [paths.etc / "sysconfig" / "ctdb", paths.etc / "default" / "ctdb"]
     for path in places:
         text = read_text(path)
-        if text is not None and any(
-            name.startswith("CTDB_") for _line, name, _value in _assigned(text, paths)
-        ):
+        if text is not None and _VARIABLE.search(text):
             yield path, text
 
 
-def read_old_variables(paths: Paths) -> OldVariables:
+def read_old_variables(paths: Paths, base: Path) -> OldVariables:
     """Read the old files. If ctdb.conf sets anything, they have no effect, and the result is empty.
 
-    Raises ConfigError.
+    base: The value of $CTDB_BASE in the files. Raises ConfigError.
     """
     found = OldVariables()
     if _is_used(paths.conf):
         return found
     for path, text in old_files(paths):
         found.files += (str(path),)
-        for line, name, value in _assigned(text, paths):
+        found.left_out += (
+            f"{path}:{line}: '{words}' is ignored: {why}"
+            for line, words, why in unread_options(text, str(base))
+        )
+        for line, name, value in parse_plain_options(text, str(base)):
             try:
                 _take(found, name, value, Context(paths.etc, found.left_out.append))
             except Invalid as error:
                 found.left_out.append(f"{path}:{line}: {name}='{value}' is ignored: {error}")
+    # Files of the configuration directory are in its copy, if this is one.
+    found.nodes, found.public_addresses = (
+        str(paths.etc / Path(name).relative_to(base)) if Path(name).is_relative_to(base) else name
+        for name in (found.nodes, found.public_addresses)
+    )
     if Path(paths.nodes).exists():
+        if _differs(found.nodes, Path(paths.nodes)):
+            found.left_out.append(
+                f"CTDB_NODES='{found.nodes}' is ignored: copy that file to '{paths.nodes}' first"
+            )
         found.nodes = ""
-    if found.public_addresses and not paths.public_addresses.exists():
+    if found.public_addresses and (
+        not paths.public_addresses.exists() or _differs(found.public_addresses, paths.public_addresses)
+    ):
         found.left_out.append(
             f"CTDB_PUBLIC_ADDRESSES='{found.public_addresses}' is ignored: copy that file to "
             f"'{paths.public_addresses}' first"
@@ -105,13 +120,16 @@ def unread_warnings(paths: Paths) -> Iterator[str]:
         )
 
 
+def _differs(named: str, usual: Path) -> bool:
+    """True if an old variable names a file in an unusual place, with another text than the usual file."""
+    if not named or Path(named) == Path("/etc/ctdb", usual.name):
+        return False
+    return read_text(Path(named)) not in (None, read_text(usual))
+
+
 def _is_used(conf: Path) -> bool:
     """True if ctdb.conf sets anything. Packages install one with comments only."""
     return any(isinstance(item, Option) for item in parse_items(read_text(conf) or ""))
-
-
-def _assigned(text: str, paths: Paths) -> Iterator[tuple[int, str, str]]:
-    yield from parse_plain_options(text, str(paths.etc))
 
 
 def _take(found: OldVariables, name: str, value: str, context: Context) -> None:

@@ -23,6 +23,8 @@ _BASE: Final = re.compile(r"\$(?:CTDB_BASE\b|\{CTDB_BASE\})")
 _SPACED: Final = re.compile(r"(?:export[ \t]+)?(CTDB_[A-Za-z0-9_]*)(?:[ \t]+=[ \t]*|=[ \t]+(?!#))(\S.*)")
 #: The text after a value is a command, not another assignment or the end of the command.
 _COMMAND: Final = re.compile(r"(?![A-Za-z_][A-Za-z0-9_]*=|[;&|])")
+#: A line that assigns an option somewhere, or reads another file.
+_SETS: Final = re.compile(r"\bCTDB_\w+:?=|(?:^|[;&|]|\bthen)[ \t]*(?:\.|source)[ \t]")
 _SHELLS_OWN: Final = frozenset("$`&|<>()!")
 
 
@@ -67,6 +69,20 @@ def parse_plain_options(text: str, base: str) -> Iterator[tuple[int, str, str]]:
                 yield number, match.group(1), _value(match.group(2), base)
             except Invalid:
                 continue
+
+
+def unread_options(text: str, base: str) -> Iterator[tuple[int, str, str]]:
+    """Yield (line, its text, reason) where a line may set an option, but `parse_plain_options` skips it."""
+    for number, line in _lines(text):
+        if spaced := _SPACED.fullmatch(line):
+            yield number, line, _why_spaced(spaced)
+        elif (match := _ASSIGNMENT.fullmatch(line)) and _SETS.search(line):
+            try:
+                _value(match[2], base)
+            except Invalid as error:
+                yield number, line, str(error)
+        elif _SETS.search(line):
+            yield number, line, "only lines NAME=VALUE can be taken over"
 
 
 def option_files(etc: Path) -> Iterator[tuple[str, Path]]:

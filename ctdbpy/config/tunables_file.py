@@ -14,8 +14,8 @@ from pathlib import Path
 
 from ctdbpy.config.files import read_text
 from ctdbpy.config.inifile import Malformed, Option, Section, parse_items
+from ctdbpy.config.old_names import ALGORITHMS, FORGOTTEN_TUNABLES, advice
 from ctdbpy.config.old_names import TUNABLES as TUNABLES_OF_OLD
-from ctdbpy.config.old_names import advice
 from ctdbpy.config.quantities import whole_number
 from ctdbpy.config.values import Invalid, c_integer, octal_note
 from ctdbpy.errors import ConfigError
@@ -38,7 +38,7 @@ def load_tunables(file: Path, directory: Path) -> tuple[Tunables, tuple[str, ...
         try:
             text = read_text(path)
         except ConfigError as error:
-            errors.append(str(error))
+            errors += (f"{line}; until then the file is ignored" for line in str(error).split("\n"))
             continue
         if text is not None:
             tunables = _apply(tunables, text, str(path), errors)
@@ -85,9 +85,15 @@ def plain_number(name: str, text: str) -> str:
 def read_tunable(name: str, value: str | None) -> tuple[str, int] | str:
     """Parse a line. Returns the tunable's exact name and number, or a text: the mistake and its remedy."""
     spec = _SPECS.get(name.lower())
+    if name.lower() in FORGOTTEN_TUNABLES:
+        return OBSOLETE
+    if spec is None and name.startswith("CTDB_"):
+        return advice(name)
     if spec is None:
         near = difflib.get_close_matches(name.lower(), sorted(_SPECS), n=1)
         return "there is no such tunable" + (f"; did you mean '{_SPECS[near[0]].name}'?" if near else "")
+    if algorithm := ALGORITHMS.get((name.lower(), value or "")):
+        return f"it is 'IPAllocAlgorithm={algorithm}' today"
     if spec.obsolete:
         today = TUNABLES_OF_OLD.get(name.lower())
         return advice(name) if today is not None and value == today.only else OBSOLETE

@@ -109,3 +109,38 @@ def test_a_warning_about_an_old_name_has_the_present_one(name: str, today: str) 
 
 def test_an_option_that_never_existed_gets_no_advice() -> None:
     assert advice("colour") == ""
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        'CTDB_RECOVERY_LOCK="$SHARED/lock"',
+        "CTDB_RECOVERY_LOCK = /clusterfs/lock",
+        "[ -d /clusterfs ] && CTDB_RECOVERY_LOCK=/clusterfs/lock",
+        ". /clusterfs/ctdb.common",
+    ],
+)
+def test_a_line_that_needs_a_shell_is_not_dropped_in_silence(paths: Paths, line: str) -> None:
+    (paths.etc / "ctdbd.conf").write_text(f"CTDB_DEBUGLEVEL=INFO\n{line}\n")
+    (left_out,) = import_files(paths, "cluster.yaml").left_out
+    assert f"ctdbd.conf:2: '{line}' is ignored: " in left_out
+
+
+def test_a_stale_nodes_file_does_not_win_in_silence(paths: Paths) -> None:
+    (paths.etc / "shared").write_text("10.0.0.7\n")
+    (paths.etc / "ctdbd.conf").write_text("CTDB_NODES=$CTDB_BASE/shared\n")
+    (left_out,) = import_files(paths, "cluster.yaml").left_out
+    assert left_out.startswith(f"CTDB_NODES='{paths.etc}/shared' is ignored: ")
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [(b"DeterministicIPs=1\n", "'IPAllocAlgorithm=0'"), ("NoIPFailback=1\n".encode("utf-16"), "UTF-16")],
+)
+def test_tunables_that_are_left_out_beside_an_old_file_count(
+    paths: Paths, content: bytes, cause: str
+) -> None:
+    (paths.etc / "ctdbd.conf").write_text("CTDB_DEBUGLEVEL=INFO\n")
+    paths.tunables.write_bytes(content)
+    (left_out,) = import_files(paths, "cluster.yaml").left_out
+    assert cause in left_out
