@@ -62,6 +62,8 @@ def check(session: Session, file: Path | None, local: bool) -> int:
     code is 1 if there is a mistake.
     """
     paths = _paths()
+    if file is not None and (file / paths.cluster.name).is_file() and not (file / "nodes").exists():
+        file /= paths.cluster.name
     findings = check_host(paths, file)
     if not local:
         findings += check_cluster(session, paths, file, findings)

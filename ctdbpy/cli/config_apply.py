@@ -25,6 +25,7 @@ from ctdbpy.client.configurations import ask_nodes, with_name
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.cluster_file import ClusterFile
 from ctdbpy.config.cluster_reader import read_cluster
+from ctdbpy.config.files import decode_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest
@@ -50,7 +51,7 @@ def apply_file(session: Session, paths: Paths, file: Path | None, ways: Ways) ->
     Raises ClientError and ConfigError. The text says whether some nodes have stored the file already.
     """
     source = file or paths.cluster
-    text = sys.stdin.read() if str(source) == "-" else cluster_text_of(source)
+    text = decode_text(sys.stdin.buffer.read(), "-") if str(source) == "-" else cluster_text_of(source)
     if ways.this_node:
         read_cluster(text, str(source))
         return _keep_here(session, text, source)

@@ -25,7 +25,8 @@ from ctdbpy.config.configuration import (
     load_cluster,
     load_files,
 )
-from ctdbpy.config.files import read_text
+from ctdbpy.config.files import read_secret, read_text
+from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.secrets import open_to_all
 from ctdbpy.config.service_files import check_service_files
@@ -45,11 +46,13 @@ def check_host(paths: Paths, file: Path | None) -> list[Finding]:
     findings += map(warning, host_warnings(configuration))
     findings += map(error, _own_address(configuration))
     findings += _of_services(paths, file, configuration)
+    findings += map(warning, dict.fromkeys(_fence_secrets(configuration)))
     if file is None and (text := open_to_all(configuration, paths.cluster)):
         findings.append(warning(text))
     if file is None or file.is_dir():
         findings += map(warning, _missing_scripts(configuration.paths))
     if file is None:
+        findings += map(error, _key_problems(paths))
         findings += map(warning, _said_by_scripts(paths))
         findings += map(warning, _put_aside(configuration.paths.persistent))
         findings += check_ocfs2(configuration.nodes)
@@ -95,6 +98,27 @@ def _of_services(paths: Paths, file: Path | None, configuration: Configuration |
         yield error(each.text) if each.is_mistake else warning(each.text)
 
 
+def _key_problems(paths: Paths) -> list[str]:
+    """Why the daemon cannot use the cluster key. Nothing for a user who may not read it."""
+    try:
+        if os.access(paths.cluster_key, os.R_OK):
+            read_keys(paths.cluster_key)
+    except ConfigError as wrong:
+        return str(wrong).split("\n")
+    return []
+
+
+def _fence_secrets(configuration: Configuration) -> Iterator[str]:
+    """Passwords of fence devices that this host cannot read."""
+    devices = (device for _pnn, levels in configuration.fences for level in levels for device in level)
+    for device in devices:
+        for name, path in device.secrets:
+            try:
+                read_secret(Path(path), f"the {name} of a fence device")
+            except ConfigError as wrong:
+                yield str(wrong)
+
+
 def _missing_scripts(paths: Paths) -> Iterator[str]:
     """Enabled event scripts whose file is missing, usually because its package was removed."""
     # Imported here because it imports asyncio, which takes a while.
@@ -109,7 +133,7 @@ def _missing_scripts(paths: Paths) -> Iterator[str]:
             yield (
                 f"event script '{script.name}' is enabled, but does not exist: '{script.path}' is a link to "
                 f"'{os.path.realpath(script.path)}'; it counts as disabled: install its package again, or "
-                f"run 'ctdbctl event disable {script.name}'"
+                f"run 'ctdbctl script disable {script.name}'"
             )
 
 

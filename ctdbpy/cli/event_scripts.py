@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl event list`, `enable` and `disable`: which event scripts run on this node."""
+"""`ctdbctl script list`, `enable` and `disable`: which event scripts run on this node."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def enable(session: Session, script: str) -> None:
     if not os.path.lexists(link):
         provided = _provided().get(script)
         if provided is None:
-            raise ClientError(f"cannot enable '{script}': there is no such script; see `ctdbctl event list`")
+            raise ClientError(f"cannot enable '{script}': there is no such script; see `ctdbctl script list`")
         try:
             link.parent.mkdir(parents=True, exist_ok=True)
             link.symlink_to(provided)
@@ -118,7 +118,7 @@ def disable(session: Session, script: str) -> None:
     script = script.removesuffix(_SUFFIX)
     link = _directory() / f"{script}.script"
     if not os.path.lexists(link) and script not in _provided():
-        raise ClientError(f"cannot disable '{script}': there is no such script; see `ctdbctl event list`")
+        raise ClientError(f"cannot disable '{script}': there is no such script; see `ctdbctl script list`")
     _disable(link, script)
     session.done(f"{script} is disabled; what it has started keeps running")
 

@@ -18,6 +18,8 @@ from ctdbpy.errors import ConfigError
 FILE_BYTES_MAX: Final = 1 << 20
 """A larger file is not a configuration, but probably a wrong path or a device."""
 
+_SECRET_BYTES_MAX: Final = 16 * 1024
+
 BYTE_ORDER_MARK: Final = "\ufeff"
 _UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
@@ -63,6 +65,33 @@ def read_text(path: Path, *, any_bytes: bool = False) -> str | None:
     return decode_text(data, str(path), any_bytes=any_bytes)
 
 
+def read_secret(path: Path, name: str) -> bytes:
+    """The first line of a file with a password, without the byte-order mark and line end that editors add.
+
+    name: What the secret is, for errors. They never quote the file. Raises ConfigError.
+    """
+    try:
+        with path.open("rb") as file:
+            data = file.read(_SECRET_BYTES_MAX + 1)
+    except OSError as error:
+        raise ConfigError(f"cannot read {name} from '{path}': {error.strerror}") from None
+    line = re.split(b"[\r\n]", data.removeprefix(codecs.BOM_UTF8))[0]
+    if is_utf_16(data):
+        wrong = "the file is UTF-16; save it as UTF-8"
+    elif len(data) > _SECRET_BYTES_MAX:
+        wrong = f"it is larger than {_SECRET_BYTES_MAX} bytes; is this the right file?"
+    elif not line:
+        wrong = "its first line is empty; write it there"
+    else:
+        return line
+    raise ConfigError(f"cannot read {name} from '{path}': {wrong}")
+
+
+def is_utf_16(data: bytes) -> bool:
+    """True for text as PowerShell's `>` writes it, and as Windows editors save "Unicode"."""
+    return data.startswith(_UTF_16) or data[:2].count(0) == 1
+
+
 def decode_text(data: bytes, source: str, *, any_bytes: bool = False, is_secret: bool = False) -> str:
     """Decode a file. Removes a byte-order mark, and ends each line with a line feed alone.
 
@@ -71,7 +100,7 @@ def decode_text(data: bytes, source: str, *, any_bytes: bool = False, is_secret:
     Raises ConfigError for text that is not UTF-8 outside of comments, and for each line with an invisible
     character outside of quotes and comments.
     """
-    if data.startswith(_UTF_16) or data[:2].count(0) == 1:
+    if is_utf_16(data):
         raise ConfigError(f"cannot read '{source}:1': the file is UTF-16; save it as UTF-8")
     if 0 in data and not any_bytes:
         line = data.count(b"\n", 0, data.index(0)) + 1

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.config.addresses import parse_address, why_not_an_address
-from ctdbpy.config.files import read_text
+from ctdbpy.config.files import decode_text, read_text
 from ctdbpy.config.quantities import truth
 from ctdbpy.config.values import Invalid
 from ctdbpy.config.yamlfile import Mapping, Scalar, Sequence, Tree, kind_of, parse_yaml
@@ -249,12 +249,13 @@ class _Reader:
             return "", ""
         where = fields["password file"].line
         try:
-            secret = Path(path).read_text(encoding="ascii").strip()
+            secret = decode_text(Path(path).read_bytes(), path, is_secret=True).strip()
         except OSError as error:
             self._say(where, f"the password cannot be read from '{path}': {error.strerror}")
             return user, ""
-        except UnicodeDecodeError:
-            secret = ""
+        except ConfigError as error:
+            self._say(where, str(error))
+            return user, ""
         if _SECRET.fullmatch(secret) is None:
             self._say(
                 where, f"'{path}' has no password of 12 to 16 letters, digits and signs; write one there"

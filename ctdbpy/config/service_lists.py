@@ -9,7 +9,8 @@ from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import ServiceError
+from ctdbpy.config.files import decode_text
+from ctdbpy.errors import ConfigError, ServiceError
 
 #: Value of CTDB_PER_IP_ROUTING_CONF that means: no file, use the network of each public address.
 AUTO: Final = "__auto_link_local__"
@@ -67,7 +68,9 @@ def read_routes(path: Path, option: str) -> dict[str, list[Route]]:
 def _lines(path: Path, option: str) -> Iterator[tuple[int, list[str]]]:
     """The words of each line, without empty lines and comments. Comments may be in any encoding."""
     try:
-        text = path.read_text(encoding="utf-8-sig", errors="replace")
+        text = decode_text(path.read_bytes(), str(path))
+    except ConfigError as error:
+        raise ServiceError(str(error)) from None
     except OSError as error:
         raise ServiceError(f"cannot read {option}='{path}': {error.strerror}") from None
     for number, line in enumerate(text.split("\n"), start=1):

@@ -18,9 +18,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.config.fence_devices import SWITCH_MODELS, FenceDevice, Kind
+from ctdbpy.config.files import read_secret
 from ctdbpy.daemon.disk_heartbeat import DiskHeartbeat
 from ctdbpy.daemon.fencer import Fencer
-from ctdbpy.errors import HostError
+from ctdbpy.errors import ConfigError, HostError
 from ctdbpy.host.children import Child, Children, Exit, split_command
 from ctdbpy.net.fence_orders import Answer, Deed, Device
 
@@ -141,11 +142,12 @@ def _agent_input(device: FenceDevice, deed: Deed) -> bytes:
     lines = [f"action={deed.value}", *(f"{name}={value}" for name, value in device.options)]
     for name, path in device.secrets:
         try:
-            text = Path(path).read_text(encoding="utf-8-sig")
-        except (OSError, UnicodeError) as error:
-            reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
-            raise HostError(f"cannot read its {name} from '{path}': {reason}") from None
-        lines.append(f"{name}={text.splitlines()[0] if text else ''}")
+            secret = read_secret(Path(path), f"its {name}").decode()
+        except ConfigError as error:
+            raise HostError(str(error)) from None
+        except UnicodeError:
+            raise HostError(f"cannot read its {name} from '{path}': it is not UTF-8") from None
+        lines.append(f"{name}={secret}")
     words = "".join(f"{line}\n" for line in lines).encode()
     if len(words) > _STDIN_BYTES_MAX:
         raise HostError(

@@ -9,7 +9,8 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import HostError
+from ctdbpy.config.files import read_secret
+from ctdbpy.errors import ConfigError, HostError
 from ctdbpy.fencer import ipmi, snmp
 from ctdbpy.fencer.ciphers import AesCbc
 from ctdbpy.fencer.talks import DeviceError, Power
@@ -43,15 +44,12 @@ class NetworkDevice:
         self._trouble = ""
         for name, path in self._device.secrets:
             try:
-                with Path(path).open("rb") as file:
-                    data = file.read(_SECRET_BYTES_MAX + 1)
-            except OSError as error:
-                self._trouble = f"cannot read its {name} from '{path}': {error.strerror}"
+                line = read_secret(Path(path), f"its {name}")
+            except ConfigError as error:
+                self._trouble = str(error)
                 continue
-            # The first line is the secret. Editors add a line end, and some a byte-order mark.
-            line = data.removeprefix(b"\xef\xbb\xbf").split(b"\n")[0].rstrip(b"\r")
-            if not line or len(data) > _SECRET_BYTES_MAX:
-                self._trouble = f"cannot use its {name}: '{path}' is empty, or no file with one line"
+            if len(line) > _SECRET_BYTES_MAX:
+                self._trouble = f"cannot use its {name}: '{path}' has more than {_SECRET_BYTES_MAX} bytes"
                 continue
             self._secrets[name] = line
         return self._trouble

@@ -9,6 +9,7 @@ environment or in another file. No agent is started, and the user's keyring is n
 
 from __future__ import annotations
 
+import codecs
 import os
 import subprocess
 import tempfile
@@ -17,6 +18,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Final
 
+from ctdbpy.config.files import is_utf_16
 from ctdbpy.errors import ClientError
 
 #: A pipe takes this much without a reader, so writing the passphrase never blocks.
@@ -52,6 +54,9 @@ def read_key(path: Path) -> bytes:
 
 def seal(key: bytes, write: Callable[[IO[bytes]], object], target: IO[bytes]) -> None:
     """Encrypt what `write` writes into an open file. Raises ClientError, OSError."""
+    if is_utf_16(key):
+        # gpg ends a passphrase at its first NUL byte, so one letter would protect the secrets.
+        raise ClientError("cannot use the passphrase: its file is UTF-16; save it as UTF-8")
     with _gpg(key, _SEAL, stdin=subprocess.PIPE, stdout=target) as (process, complaint):
         assert process.stdin is not None
         try:
@@ -79,9 +84,20 @@ def opened(key: bytes, sealed: IO[bytes]) -> Iterator[IO[bytes]]:
         while process.stdout.read(_CHUNK):
             pass
         if process.wait() != 0:
-            raise ClientError(f"cannot decrypt the secrets: {complaint()}; is it the right passphrase?")
+            raise ClientError(f"cannot decrypt the secrets: {complaint()}; {_suspicion(key)}")
         if trouble is not None:
             raise trouble
+
+
+def _suspicion(key: bytes) -> str:
+    """Why a passphrase may be wrong. Each byte of its line counts, as with `gpg --passphrase-file`."""
+    if is_utf_16(key):
+        return "the file with the passphrase is UTF-16; save it as UTF-8"
+    if key.startswith(codecs.BOM_UTF8):
+        return "the file with the passphrase begins with a byte-order mark; save it without one"
+    if key != key.strip():
+        return "the passphrase begins or ends with a blank; is that right?"
+    return "is it the right passphrase?"
 
 
 @contextmanager

@@ -106,7 +106,7 @@ def run(_cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = LI
             errno.ECANCELED: "cancelled",
         }
         why = reasons.get(abs(result), os.strerror(abs(result)))
-        raise ClientError(f"cannot run event '{event}': {why}; see `ctdbctl event status {event}`")
+        raise ClientError(f"cannot run event '{event}': {why}; see `ctdbctl script status {event}`")
     ran = event_socket.ask(socket, StatusRequest(COMPONENT, event), timeout_s=LIMIT_S).status
     scripts = tuple(each.script for each in runs_of(ran) if each.status != "DISABLED") if ran else ()
     text = f"the scripts of {event} have run" if scripts else f"no script is enabled: none has run on {event}"

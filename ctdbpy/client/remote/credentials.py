@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import ClientError
+from ctdbpy.config.files import decode_text
+from ctdbpy.errors import ClientError, ConfigError
 
 #: Environment variable with the path of the file.
 VARIABLE: Final = "CTDBPY_CREDENTIALS"
@@ -39,10 +40,12 @@ class Credentials:
     @classmethod
     def parse(cls, text: str, source: str) -> Credentials:
         """Read the content of such a file. Raises ClientError."""
-        blocks = [(found[1], found[0]) for found in _BLOCK.finditer(text.replace("\r\n", "\n"))]
+        # Mail programs and terminals indent lines, and add blanks or empty lines.
+        text = "".join(f"{line.strip()}\n" for line in text.splitlines() if line.strip())
+        blocks = [(found[1], found[0]) for found in _BLOCK.finditer(text)]
         certificates = [block for kind, block in blocks if kind == "CERTIFICATE"]
         key = next((block for kind, block in blocks if kind.endswith("PRIVATE KEY")), "")
-        token = _TOKEN.search(text.replace("\r\n", "\n"))
+        token = _TOKEN.search(text)
         if not certificates or (len(certificates) > 1) != bool(key) or not (key or token):
             raise ClientError(
                 f"cannot use '{source}': it has no credentials for the API; make some on a node: "
@@ -58,11 +61,12 @@ class Credentials:
         """
         chosen = Path(path or os.environ.get(VARIABLE) or _DEFAULT).expanduser()
         try:
-            text = chosen.read_text(encoding="utf-8-sig")
-        except (OSError, UnicodeDecodeError) as error:
-            why = error.strerror if isinstance(error, OSError) else "it is no text"
+            text = decode_text(chosen.read_bytes(), str(chosen), is_secret=True)
+        except ConfigError as error:
+            raise ClientError(str(error)) from None
+        except OSError as error:
             raise ClientError(
-                f"cannot read the credentials in '{chosen}': {why}; make them on a node with "
+                f"cannot read the credentials in '{chosen}': {error.strerror}; make them on a node with "
                 f"'ctdbctl api grant NAME', and copy them there, or name the file in {VARIABLE}"
             ) from None
         return cls.parse(text, str(chosen))

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import Cluster
@@ -44,3 +45,18 @@ def test_nothing_is_asked_where_nothing_changes(run: Run, make: Cluster) -> None
         0,
         "every node has this configuration already",
     ), done.stderr
+
+
+def test_a_cluster_key_and_passwords_that_cannot_be_used_are_named(run: Run, tmp_path: Path) -> None:
+    (tmp_path / "cluster.key").write_text("half a key\n")
+    (tmp_path / "cluster.key").chmod(0o400)
+    (tmp_path / "secret").write_text("hush\n", encoding="utf-16")
+    fence = f"[{{ipmi: 127.0.0.1, username: fencer, password file: {tmp_path}/secret}}]"
+    nodes = f"nodes: [{{number: 0, address: 127.0.0.1, fence: {fence}}}]\n"
+    (tmp_path / "cluster.yaml").write_text(f"quorum: majority\n{nodes}")
+    where = {"CTDB_BASE": str(tmp_path), "CTDB_TEST_MODE": "1"}
+    said = run("config", "check", "--local", **where).stdout
+    assert f"error: cannot read '{tmp_path}/cluster.key:1'" in said
+    # A directory stands for the cluster file in it.
+    said = run("config", "check", "--local", str(tmp_path), **where).stdout
+    assert f"password of a fence device from '{tmp_path}/secret': the file is UTF-16" in said

@@ -195,3 +195,13 @@ def test_a_user_has_one_password_at_an_address(tmp_path: Path) -> None:
     assert sum("--op bind --mode account" in line for line in told) == 2
     (tmp_path / "post").write_text("short")
     assert "has no password of 12 to 16 letters" in wrong("targets:\n" + "".join(parts))
+
+
+def test_a_password_file_may_come_from_windows(tmp_path: Path) -> None:
+    text = f"{SMALL}  user: mail\n  password file: {tmp_path}/secret\n"
+    (tmp_path / "secret").write_text("twelve-letters\n")
+    plain = commands(text)
+    (tmp_path / "secret").write_text("\ufefftwelve-letters\r\n")
+    assert commands(text) == plain
+    (tmp_path / "secret").write_text("twelve-letters\r\n", encoding="utf-16")
+    assert "UTF-16" in wrong(text)

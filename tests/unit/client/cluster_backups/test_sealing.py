@@ -81,3 +81,10 @@ def test_a_passphrase_is_the_first_line_of_its_file(tmp_path: Path) -> None:
             read_key(key)
     with pytest.raises(ClientError, match="No such file"):
         read_key(tmp_path / "none")
+
+
+def test_a_passphrase_that_windows_has_saved_is_refused_with_the_cause(tmp_path: Path) -> None:
+    with (tmp_path / "weak").open("wb") as file, pytest.raises(ClientError, match="UTF-16"):
+        seal("hush hush".encode("utf-16"), lambda target: target.write(TEXT), file)
+    with pytest.raises(ClientError, match="byte-order mark"):
+        read_with("hush hush".encode("utf-8-sig"), sealed_file(tmp_path / "sealed"))
