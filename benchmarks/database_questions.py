@@ -39,7 +39,7 @@ def ask_many(columns: Sequence[Column], plan: Plan) -> Table:
 
 
 def _recover(side: Side) -> Figures:
-    """Measure a recovery from the new map to normal mode, and how long a daemon left a question unanswered."""
+    """Measure a recovery from the new map to normal mode, and the slowest answer meanwhile."""
     with ExitStack() as stack:
         paths = [side.lab.path(host, DEFAULT_SOCKET) for host in side.lab.nodes]
         daemons = [stack.enter_context(Connection(path, timeout_s=LIMIT_S)) for path in paths]

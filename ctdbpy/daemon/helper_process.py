@@ -25,19 +25,12 @@ PIECES_MAX: Final = 64
 WAITS_S: Final = (0.0, 0.1, 0.5, 2.0, 5.0)
 
 
-class HelperProcess:
-    """A running helper. What it sends is read from the loop, after `listen`; `close` ends that."""
+class HelperSocket:
+    """The socket to a helper. The loop reads from it between `listen` and `close`."""
 
-    def __init__(
-        self,
-        children: Children,
-        module: str,
-        *,
-        death_signal: signal.Signals = signal.SIGKILL,
-        environ: Mapping[str, str] | None = None,
-    ) -> None:
-        """Start it. Raises HostError."""
-        self.child, self.socket = start_helper(children, module, death_signal=death_signal, environ=environ)
+    def __init__(self, connection: socket.socket, kill: Callable[[], None]) -> None:
+        self.socket = connection
+        self._kill = kill
         self._loop = asyncio.get_running_loop()
         self._unsent: deque[memoryview] = deque()
         self._is_closed = False
@@ -46,11 +39,6 @@ class HelperProcess:
         self._on_data: Callable[[bytes], None] = lambda _data: None
         self._on_end: Callable[[str], None] = lambda _reason: None
         self._on_caught_up: Callable[[], None] = lambda: None
-
-    @property
-    def pid(self) -> int:
-        """Its process id."""
-        return self.child.pid
 
     @property
     def is_behind(self) -> bool:
@@ -117,7 +105,7 @@ class HelperProcess:
         self._loop.remove_writer(self.socket.fileno())
         self.socket.close()
         if kill:
-            self.child.kill()
+            self._kill()
 
     def _write(self) -> bool:
         """Send what the socket takes. Returns True if that was everything."""
@@ -174,6 +162,23 @@ class HelperProcess:
                 self._on_end(reason)
                 return
             self._on_data(data)
+
+
+class HelperProcess(HelperSocket):
+    """A helper that is the daemon's own child, with an interpreter of its own."""
+
+    def __init__(
+        self,
+        children: Children,
+        module: str,
+        *,
+        death_signal: signal.Signals = signal.SIGKILL,
+        environ: Mapping[str, str] | None = None,
+    ) -> None:
+        """Start it. Raises HostError."""
+        self.child, connection = start_helper(children, module, death_signal=death_signal, environ=environ)
+        super().__init__(connection, self.child.kill)
+        self.pid = self.child.pid
 
 
 class Restarts:

@@ -17,15 +17,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from ctdbpy.daemon.helper_process import HelperProcess
+from ctdbpy.daemon.forks import ForkedProcess, Forks
 from ctdbpy.daemon.long_waits import LockWait
 from ctdbpy.errors import HostError, StoreError
-from ctdbpy.host.children import Children
 from ctdbpy.store.engine import Engine
+from ctdbpy.store.fork_orders import Order
 from ctdbpy.store.lockwaits import Op, WaitAnswer, WaitRequest, take_answer
 
 WAITERS_MAX: Final = 32
-WAITERS_KEPT: Final = 2
+WAITERS_KEPT: Final = 1
 #: A waiter that has been idle for this long ends, except for the WAITERS_KEPT that always stay.
 IDLE_S: Final = 30.0
 #: Delay after a failed start, so that waiters that end at once are not started in an endless loop.
@@ -38,7 +38,7 @@ FORGET_ID: Final = 0xFFFFFFFF
 
 @dataclass(slots=True, eq=False)
 class _Waiter:
-    process: HelperProcess
+    process: ForkedProcess
     received: bytearray = field(default_factory=bytearray)
     wanted: tuple[int, bytes] | None = None
     is_releasing: bool = False
@@ -54,9 +54,9 @@ class _Waiter:
 class LockWaiters:
     """A pool of waiter processes for one engine."""
 
-    def __init__(self, engine: Engine, children: Children, log: Callable[[str], None]) -> None:
+    def __init__(self, engine: Engine, forks: Forks, log: Callable[[str], None]) -> None:
         self._engine = engine
-        self._children = children
+        self._forks = forks
         self._log = log
         self._waiters: list[_Waiter] = []
         self._queue: deque[tuple[int, bytes]] = deque()
@@ -169,7 +169,7 @@ class LockWaiters:
         if self._is_stopped or len(self._waiters) >= WAITERS_MAX or loop.time() < self._start_after_s:
             return None
         try:
-            process = HelperProcess(self._children, "ctdbpy.store.waiter")
+            process = self._forks.start(Order.WAITER)
         except HostError as error:
             self._start_after_s = loop.time() + FAILED_START_S
             self._log(f"{error}; until waiters can be started, contended records are served more slowly")

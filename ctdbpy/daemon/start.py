@@ -49,6 +49,7 @@ from ctdbpy.daemon.events import DEBUG_LIMIT_S, EventRunner, script_environment
 from ctdbpy.daemon.fence_devices import FenceDevices
 from ctdbpy.daemon.fencer import Fencer
 from ctdbpy.daemon.fences import Fences
+from ctdbpy.daemon.forks import Forks
 from ctdbpy.daemon.guard import Guard
 from ctdbpy.daemon.key_file import KeyFile
 from ctdbpy.daemon.locks import LockWaiters
@@ -292,9 +293,10 @@ class _Start:
         self.logs.use_incident(lambda: _incident(node))
         self.logs.use_node_names(lambda: {each.pnn: each.name for each in node.state.nodes if each.name})
         pump: Pump
+        forks = Forks(children)
         workers = Workers(
             records,
-            children,
+            forks,
             lambda happened: pump.step(happened),
             log.warning,
             pnn=self.pnn,
@@ -315,7 +317,7 @@ class _Start:
         records.on_tunables.append(guard.set_limits)
         addresses = self._addresses(children, guard, lambda happened: pump.step(happened))
         guard.on_lease.append(addresses.want_lease)
-        waiters = LockWaiters(records, children, log.warning)
+        waiters = LockWaiters(records, forks, log.warning)
         records.on_detach += [workers.forget, waiters.forget]
         cluster_locks = ClusterLocks(
             configuration.settings.lock or "",
@@ -423,6 +425,7 @@ class _Start:
         done, _ = await asyncio.wait((host.exited, crashed), return_when=asyncio.FIRST_COMPLETED)
         notifier.stopping("ending")
         pump.stop_serving()
+        forks.stop()
         long_waits.stop()
         event_socket.stop()
         keys.stop()

@@ -8,10 +8,10 @@ from collections.abc import Callable
 from typing import Final
 
 from ctdbpy.core.effects import StartJob
-from ctdbpy.daemon.helper_process import HelperProcess
+from ctdbpy.daemon.forks import Forks
 from ctdbpy.errors import ProtocolError
-from ctdbpy.host.children import Children
 from ctdbpy.store import jobs
+from ctdbpy.store.fork_orders import Order
 from ctdbpy.store.jobs import Answer, Request
 
 READ_BYTES: Final = 1 << 18
@@ -22,12 +22,12 @@ class Worker:
 
     def __init__(
         self,
-        children: Children,
+        forks: Forks,
         on_answer: Callable[[Worker, Answer], None],
         on_lost: Callable[[Worker, str], None],
     ) -> None:
         """Start it. Raises HostError."""
-        self._process = HelperProcess(children, "ctdbpy.store.worker")
+        self._process = forks.start(Order.WORKER)
         jobs.widen(self._process.socket)
         self._on_answer = on_answer
         self._on_lost = on_lost

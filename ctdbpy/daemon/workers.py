@@ -23,12 +23,12 @@ from typing import Final
 from ctdbpy.core import inputs
 from ctdbpy.core.effects import JobKind, StartJob
 from ctdbpy.core.ports import Busy
+from ctdbpy.daemon.forks import Forks
 from ctdbpy.daemon.long_waits import LockWait
 from ctdbpy.daemon.poller import BEHIND_BYTES
 from ctdbpy.daemon.records import LocalRecords, Reader
 from ctdbpy.daemon.worker import Worker
 from ctdbpy.errors import HostError, StoreError
-from ctdbpy.host.children import Children
 from ctdbpy.store.jobs import (
     Answer,
     Database,
@@ -52,7 +52,7 @@ WRITERS_MAX: Final = 4
 SCANNERS_MAX: Final = 4
 #: With those that wait for slow readers, which do not count as long as they wait.
 SCANNERS_WITH_WAITING_MAX: Final = 16
-#: Started with the daemon: a recovery freezes all databases at once, and a process takes 40 ms to start.
+#: A recovery works on all databases at once, with this many processes.
 SESSION_WORKERS: Final = max(2, min(3, os.cpu_count() or 1))
 FETCH_RETRY_S: Final = 0.005
 FETCH_LIMIT_S: Final = 30.0
@@ -87,7 +87,7 @@ class Workers:
     def __init__(
         self,
         records: LocalRecords,
-        children: Children,
+        forks: Forks,
         answer: Callable[[inputs.Input], None],
         log: Callable[[str], None],
         *,
@@ -96,7 +96,7 @@ class Workers:
         await_drained: Callable[[int, int], None],
     ) -> None:
         self._records = records
-        self._children = children
+        self._forks = forks
         self._answer = answer
         self._log = log
         self._pnn = pnn
@@ -107,6 +107,8 @@ class Workers:
         self._session_workers: list[Worker] = []
         #: For each session: the worker that has it, and the id of its database.
         self._sessions: dict[int, tuple[Worker, int]] = {}
+        #: For each database: the session worker that has its file open.
+        self._usual: dict[int, Worker] = {}
         self._scans: deque[StartJob] = deque()
         #: `_behind`: workers that wait because a client or node reads their records slowly. `_held`: jobs
         #: that the core has put on hold.
@@ -174,6 +176,7 @@ class Workers:
     def forget(self, db_id: int) -> None:
         """Make all workers close the database's file, before the database is detached."""
         request = Request(_NO_JOB, self._database(db_id), Plain(Kind.FORGET))
+        self._usual.pop(db_id, None)
         for worker in self._all():
             worker.ask(request)
 
@@ -281,13 +284,14 @@ class Workers:
             raise StoreError(f"cannot {job.kind.value} database 0x{job.db_id:08x}: it is not frozen any more")
         if len(self._session_workers) < SESSION_WORKERS:
             self._session_workers.append(self._start_one())
-        having = [worker for worker, _db_id in self._sessions.values()]
-        worker = min(self._session_workers, key=having.count)
+        worker = self._usual.get(job.db_id)
+        if worker is None or worker not in self._session_workers:
+            worker = self._usual[job.db_id] = min(self._session_workers, key=list(self._usual.values()).count)
         self._sessions[job.session] = worker, job.db_id
         return worker
 
     def _start_one(self) -> Worker:
-        return Worker(self._children, self._answered, self._lost)
+        return Worker(self._forks, self._answered, self._lost)
 
     # -- there and back -------------------------------------------------------------------
 

@@ -20,7 +20,7 @@ from ctdbpy.errors import HostError
 
 _PREFIX: Final = "build-"
 #: Separate programs, which neither the daemon nor its helpers import.
-_LEFT_OUT: Final = frozenset({"api", "cli", "client", "lab", "services", "sim"})
+_LEFT_OUT: Final = frozenset({"api", "cache", "cli", "client", "lab", "qualify", "services", "sim"})
 _SUFFIXES: Final = (".py", ".pyc", ".so")
 _CHUNK_BYTES: Final = 1 << 24
 

@@ -143,6 +143,7 @@ cdef class Walk:
     cdef uint32_t chain
     cdef bint done
     cdef list ready
+    cdef bytes starts
 
     def __cinit__(self):
         self.filter.lmasters = NULL
@@ -174,6 +175,11 @@ cdef class Walk:
         """Number of records so far; all of them after the last chunk."""
         return self.filter.count
 
+    def skip_empty(self, bytes starts):
+        """Leave out the chains that are empty by this result of `chains.chain_starts`."""
+        assert starts is None or len(starts) == 4 * self.tdb.hash_size
+        self.starts = starts
+
     def at_once(self):
         """Read all records into memory now. Returns this walk.
 
@@ -196,8 +202,14 @@ cdef class Walk:
         cdef size_t at = 0
         cdef size_t end
         cdef size_t i
+        cdef const unsigned char *starts = NULL
+        if self.starts is not None:
+            starts = self.starts
         with nogil:
             while self.chain < chains and f.ends.size == 0:
+                if starts != NULL and get32(starts + 4 * <size_t>self.chain) == 0:
+                    self.chain += 1
+                    continue
                 status = tdb_traverse_chain(ctx, self.chain, _walk_record, f)
                 if status < 0 or f.out_of_memory:
                     break

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import StoreError
+from ctdbpy.store.chains import are_empty, chain_starts
 from ctdbpy.store.disks import need_room
 from ctdbpy.store.tdb import (
     CLEAR_IF_FIRST,
@@ -131,6 +132,8 @@ def _is_empty(tdb: Tdb) -> bool:
     if not tdb.lockall_nonblock():
         return False
     try:
+        if are_empty(chain_starts(tdb)):
+            return True
         cursor: int | None = 0
         while cursor is not None:
             records, cursor = tdb.traverse_chunk(cursor, 1)

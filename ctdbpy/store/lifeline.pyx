@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Ends a helper process when its parent ends, because it may hold locks for the parent."""
+"""Names a helper process, and ends it when its parent ends, because it may hold locks for the parent."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from libc.errno cimport errno
 
 cdef extern from "<sys/prctl.h>" nogil:
     int prctl(int option, unsigned long argument, ...)
+    int PR_SET_NAME
     int PR_SET_PDEATHSIG
 
 from ctdbpy.errors import StoreError
@@ -25,3 +26,9 @@ def die_with_parent(int parent_pid):
         raise StoreError(f"cannot tie this process to its parent: {os.strerror(errno)}")
     if os.getppid() != parent_pid:
         os._exit(1)
+
+
+def set_name(str name not None):
+    """Set the name that ps and top show for this process. The kernel keeps 15 bytes."""
+    cdef bytes encoded = name.encode()
+    prctl(PR_SET_NAME, <unsigned long><char *>encoded)

@@ -6,8 +6,9 @@ Request, native byte order, one at a time on a stream socket:
     u32 length (all of it)   u32 id   u32 op   u32 libtdb open flags   u32 path length   path   key
 
 Answer, 12 bytes: u32 id, i32 status (0 or -1), i32 errno. The waiter answers CHAIN and LOCKALL when
-it has the lock, and holds the lock until RELEASE, which it answers, too. FORGET closes the file, so
-that it can be removed.
+it has the lock, and holds the lock until RELEASE, which it answers, too. TRY_LOCKALL does not wait,
+so a waiter can hold many such locks; RELEASE then names the file. FORGET closes the file, so that it can be
+removed.
 """
 
 from __future__ import annotations
@@ -35,9 +36,7 @@ class Op(IntEnum):
     LOCKALL = 2
     RELEASE = 3
     FORGET = 4
-
-
-# Named tuples, not dataclasses: a waiter starts while a client waits, and importing dataclasses takes long.
+    TRY_LOCKALL = 5
 
 
 class WaitRequest(NamedTuple):

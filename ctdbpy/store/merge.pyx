@@ -229,19 +229,28 @@ cdef class Merge:
             left -= length
         return count
 
-    def add_own(self, Tdb tdb not None, uint32_t pnn):
-        """Merge the records of this node's own file; returns their number. Raises StoreError."""
+    def add_own(self, Tdb tdb not None, uint32_t pnn, bytes starts=None):
+        """Merge the records of this node's own file; returns their number. Raises StoreError.
+
+        starts: the result of `chains.chain_starts`, to leave out empty chains.
+        """
         cdef tdb_context *ctx = tdb.handle()
         cdef uint32_t chains = tdb_hash_size(ctx)
         cdef uint32_t chain
         cdef Own own
         cdef int status = 0
+        cdef const unsigned char *used = NULL
+        if starts is not None:
+            assert <size_t>len(starts) == 4 * <size_t>chains
+            used = starts
         own.table = &self.table
         own.pnn = pnn
         own.count = 0
         own.out_of_memory = False
         with nogil:
             for chain in range(chains):
+                if used != NULL and get32(used + 4 * <size_t>chain) == 0:
+                    continue
                 status = tdb_traverse_chain(ctx, chain, _take_own, &own)
                 if status < 0 or own.out_of_memory:
                     break
@@ -280,7 +289,7 @@ cdef class Merge:
         if not self.is_reading:
             self.is_reading = True
             self.chain = 0
-            self.cursor = self.following(NULL)
+            self.cursor = self.following(NULL) if self.table.records else NULL
         from_chain = self.chain
         record = self.cursor
         while self.cursor != NULL:

@@ -10,6 +10,7 @@ from typing import Final
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk, jobs
+from ctdbpy.store.chains import are_empty, chain_starts
 from ctdbpy.store.jobs import Database, Kind, Task
 from ctdbpy.store.merge import Merge
 from ctdbpy.store.tdb import Tdb
@@ -34,6 +35,8 @@ class Session:
         self.database = database
         self.is_frozen = database.is_frozen
         self.in_transaction = False
+        # The open transaction has changes, which are not in the file yet.
+        self._has_changes = False
         # Content of a TDB in memory before its transaction. libtdb has no transactions for these.
         self._before: dict[bytes, bytes] = {}
         self._merge: Merge | None = None
@@ -97,7 +100,7 @@ class Session:
         if not task.with_own:
             return 0
         with self._marked():
-            return merge.add_own(self.tdb, task.pnn)
+            return merge.add_own(self.tdb, task.pnn, self._chain_starts())
 
     def _spread(self, task: jobs.Spread) -> Generator[bytes, None, bytes]:
         """Return each buffer before storing it here, so that the other nodes store it at the same time."""
@@ -115,6 +118,7 @@ class Session:
             total += count
 
     def _push(self, task: jobs.Push) -> tuple[int, list[bytes]]:
+        self._has_changes = True
         return bulk.push(
             self.tdb,
             task.buffer,
@@ -129,6 +133,7 @@ class Session:
             # Read everything at once. Otherwise a commit during this walk, which may take long,
             # would be read in part.
             walk.at_once()
+        walk.skip_empty(self._chain_starts())
         with self._marked():
             yield from walk
         return jobs.pack_count(walk.count)
@@ -149,7 +154,9 @@ class Session:
                 self._cancel()
             case Kind.WIPE:
                 self._need_transaction("wipe")
-                self.tdb.wipe_all()
+                if not are_empty(self._chain_starts()):
+                    self._has_changes = True
+                    self.tdb.wipe_all()
             case Kind.CHECK:
                 with self._marked():
                     self.tdb.check()
@@ -183,6 +190,7 @@ class Session:
         else:
             self.tdb.transaction_start(frozen=True)
         self.in_transaction = True
+        self._has_changes = False
 
     def _cancel(self) -> None:
         if not self.tdb.is_in_memory:
@@ -200,6 +208,12 @@ class Session:
             self.in_transaction = False
             self._cancel()
         self.is_frozen = False
+
+    def _chain_starts(self) -> bytes | None:
+        """Which chains are empty; None if the file cannot tell that now."""
+        if not self.is_frozen or self.tdb.is_in_memory or (self.in_transaction and self._has_changes):
+            return None
+        return chain_starts(self.tdb)
 
     def _need_transaction(self, verb: str) -> None:
         if not self.in_transaction:

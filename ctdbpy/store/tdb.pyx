@@ -225,6 +225,10 @@ cdef class Tdb:
         """True once `close` was called."""
         return self.ctx == NULL
 
+    def fileno(self):
+        """libtdb's descriptor of the file; -1 for a TDB in memory."""
+        return libtdb.tdb_fd(self.handle())
+
     def __enter__(self):
         return self
 

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The process that waits for a contended lock, so that the daemon need not.
 
-The daemon's main thread starts it as `python -m ctdbpy.store.waiter FD`. FD is one end of a pair of stream
-sockets; `lockwaits` describes the messages. A waiter takes one lock at a time, on its own handles of the
-files, and holds it until it is told to release it. It ends when the socket closes or the daemon ends, even
-while it waits. The kernel then releases its lock.
+The fork server starts it; `python -m ctdbpy.store.waiter FD` runs one alone. It has one end of a pair of
+stream sockets, and `lockwaits` describes the messages. A waiter takes locks on its own handles of the files,
+and holds them until it is told to release them. It ends when the socket closes or its parent ends, even while
+it waits. The kernel then releases its locks.
 """
 
 from __future__ import annotations
@@ -15,22 +15,23 @@ import signal
 import socket
 import struct
 import sys
+from typing import NoReturn
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store.lifeline import die_with_parent
 from ctdbpy.store.lockwaits import Op, WaitAnswer, WaitRequest, take_request
 from ctdbpy.store.tdb import Tdb
 
-# Number of files kept open: enough for the databases of a Samba cluster, and the waiter stays small.
-_OPEN_MAX = 64
+# Number of files kept open, or locked. The kernel releases at most 2,048 mutexes of a process that dies.
+_OPEN_MAX = 512
 
 
 class Waiter:
-    """Takes, holds and releases one lock at a time."""
+    """Takes, holds and releases locks. It never waits for one while it holds another."""
 
     def __init__(self) -> None:
         self._open: dict[str, Tdb] = {}
-        self._held: WaitRequest | None = None
+        self._held: dict[str, WaitRequest] = {}
 
     def answer(self, request: WaitRequest) -> WaitAnswer:
         """Execute a request; wait for a lock as long as it takes."""
@@ -43,25 +44,31 @@ class Waiter:
     def _do(self, request: WaitRequest) -> int:
         match request.op:
             case Op.CHAIN | Op.LOCKALL:
-                if self._held is not None:
+                if self._held:
                     return errno.EBUSY
                 tdb = self._tdb(request)
                 if request.op is Op.CHAIN:
                     tdb.chainlock(request.key)
                 else:
                     tdb.lockall()
-                self._held = request
+                self._held[request.path] = request
+            case Op.TRY_LOCKALL:
+                if request.path in self._held or len(self._held) >= _OPEN_MAX:
+                    return errno.EBUSY
+                if not self._tdb(request).lockall_nonblock():
+                    return errno.EAGAIN
+                self._held[request.path] = request
             case Op.RELEASE:
-                if self._held is None:
+                held = self._held.pop(request.path or next(iter(self._held), ""), None)
+                if held is None:
                     return errno.ENOLCK
-                held, self._held = self._held, None
                 tdb = self._open[held.path]
                 if held.op is Op.CHAIN:
                     tdb.chainunlock(held.key)
                 else:
                     tdb.unlockall()
             case Op.FORGET:
-                if self._held is not None and self._held.path == request.path:
+                if request.path in self._held:
                     return errno.EBUSY
                 if forgotten := self._open.pop(request.path, None):
                     forgotten.close()
@@ -75,7 +82,7 @@ class Waiter:
         if tdb is None:
             if len(self._open) >= _OPEN_MAX:
                 # Close the file that has not been used for the longest time: used ones move to the end.
-                self._open.pop(next(iter(self._open))).close()
+                self._open.pop(next(path for path in self._open if path not in self._held)).close()
             tdb = Tdb.open(request.path, flags=request.tdb_flags, open_flags=os.O_RDWR)
         self._open[request.path] = tdb
         return tdb
@@ -94,10 +101,14 @@ def _identity(path: str) -> tuple[int, int]:
     return status.st_dev, status.st_ino
 
 
-def peer_pid(connection: socket.socket) -> int:
-    """Pid of the process that made the socket pair."""
+def from_daemon() -> socket.socket:
+    """Return the socket whose descriptor is this program's argument, and end when its maker ends."""
+    # Ignore Ctrl-C in a terminal. The daemon handles it, and needs its helpers until it has finished.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    connection = socket.socket(fileno=int(sys.argv[1]))
     pid, _, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-    return int(pid)
+    die_with_parent(pid)
+    return connection
 
 
 def serve(connection: socket.socket) -> None:
@@ -110,19 +121,15 @@ def serve(connection: socket.socket) -> None:
             connection.sendall(waiter.answer(request).pack())
 
 
-def main() -> None:
-    """Serve the socket whose descriptor is the only argument."""
-    # Ignore Ctrl-C in a terminal. The daemon handles it, and needs its waiters until it has finished.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-    with socket.socket(fileno=int(sys.argv[1])) as connection:
-        die_with_parent(peer_pid(connection))
-        try:
-            serve(connection)
-        except (BrokenPipeError, ConnectionResetError):
-            pass
+def run(connection: socket.socket) -> NoReturn:
+    """Be a waiter until the socket closes, then end this process."""
+    try:
+        serve(connection)
+    except ConnectionError:
+        pass
     # Exit without clean-up: the kernel releases a robust mutex only if it is still mapped.
     os._exit(0)
 
 
 if __name__ == "__main__":
-    main()
+    run(from_daemon())

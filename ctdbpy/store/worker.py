@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The process that does bulk jobs, on its own handles of the database files.
 
-The daemon's main thread starts it as `python -m ctdbpy.store.worker FD`. FD is one end of a pair of stream
-sockets; `jobs` describes the messages. Jobs run one after the other. Only a FREEZE, which waits for other
-programs, lets jobs of other databases overtake it. A STOP ends the running job after its current chunk, or
-removes a waiting one.
+The fork server starts it; `python -m ctdbpy.store.worker FD` runs one alone. It has one end of a pair of
+stream sockets, and `jobs` describes the messages. Jobs run one after the other. Only a FREEZE that waits for
+other programs lets jobs of other databases overtake it. A STOP ends the running job after its current chunk,
+or removes a waiting one.
 
 The worker ends when the socket closes or the daemon ends. It also ends when it loses the process that keeps
 one of its databases frozen, because other programs may then have changed that database.
@@ -15,20 +15,19 @@ from __future__ import annotations
 import errno
 import os
 import select
-import signal
 import socket
 import sys
 from collections import deque
 from dataclasses import dataclass, field
+from typing import NoReturn
 
 from ctdbpy.errors import ProtocolError, StoreError
 from ctdbpy.store.disks import explained
+from ctdbpy.store.holder import Holder
 from ctdbpy.store.jobs import Answer, Database, Kind, Plain, Request, take_request, widen
-from ctdbpy.store.lifeline import die_with_parent
-from ctdbpy.store.lockwaits import ANSWER_SIZE, Op, WaitRequest
 from ctdbpy.store.sessions import Session, status_of
 from ctdbpy.store.tdb import SEQNUM, Tdb
-from ctdbpy.store.waiter import peer_pid, serve
+from ctdbpy.store.waiter import from_daemon
 
 # Bytes of requests that may wait here. More stays in the socket, so that the daemon
 # cannot send without limit.
@@ -39,62 +38,12 @@ class Stopped(Exception):
     """The job was stopped by STOP."""
 
 
-class Frozen:
-    """A child process that holds the locks of all chains of a database for this process."""
-
-    def __init__(self, session: Session, inherited: list[int]) -> None:
-        # In a child, because libtdb starts no transaction while its own process holds locks.
-        self.socket, theirs = socket.socketpair()
-        self._path = session.database.path
-        self._is_held = False
-        me = os.getpid()
-        self._pid = os.fork()
-        if self._pid == 0:
-            try:
-                self.socket.close()
-                for descriptor in inherited:
-                    os.close(descriptor)
-                die_with_parent(me)
-                # The child has inherited the parent's handle, and libtdb opens a file only once per process.
-                session.tdb.close()
-                serve(theirs)
-            finally:
-                os._exit(0)
-        theirs.close()
-        self.socket.sendall(WaitRequest(0, Op.LOCKALL, session.tdb.open_flags, self._path).pack())
-
-    def settle(self) -> None:
-        """Finish the freeze, once `socket` is readable.
-
-        Raises StoreError if the child could not get the locks.
-        """
-        answer = self.socket.recv(ANSWER_SIZE, socket.MSG_WAITALL)
-        if len(answer) < ANSWER_SIZE or answer[4:8] != bytes(4):
-            raise StoreError(
-                f"cannot freeze {self._path!r}: the process that locks it failed; can it open the file?"
-            )
-        self._is_held = True
-
-    def end(self) -> None:
-        """Release the locks, or stop waiting for them."""
-        if self._is_held:
-            try:
-                self.socket.sendall(WaitRequest(0, Op.RELEASE).pack())
-                self.socket.recv(ANSWER_SIZE, socket.MSG_WAITALL)
-            except (BrokenPipeError, ConnectionResetError):
-                pass
-        self.socket.close()
-        # The child may still be waiting for a lock, which only a signal ends.
-        os.kill(self._pid, signal.SIGKILL)
-        os.waitpid(self._pid, 0)
-
-
 @dataclass(slots=True)
 class Freezing:
     """A FREEZE that waits for its locks, and later jobs for the same database."""
 
     job_id: int
-    frozen: Frozen
+    holder: Holder
     session: Session
     held: deque[Request] = field(default_factory=deque)
 
@@ -136,7 +85,7 @@ class Poll:
 
         Raises Stopped if the running job is to end, EOFError if the daemon has closed the socket.
         """
-        if block or select.select(self.sockets, [], [], 0)[0]:
+        if block or _readable(self.sockets, 0):
             data = self.socket.recv(1 << 20)
             if not data:
                 raise EOFError
@@ -169,7 +118,9 @@ class Worker:
         self._poll = Poll(connection)
         self._connection = connection
         self._sessions: dict[str, Session] = {}
-        self._frozen: dict[str, Frozen] = {}
+        #: Holds the locks of all databases that no client was using. It stays, with their files open.
+        self._shared: Holder | None = None
+        self._frozen: dict[str, Holder] = {}
         self._freezing: dict[str, Freezing] = {}
 
     def run(self) -> None:
@@ -189,9 +140,9 @@ class Worker:
 
     def _wait(self, sockets: list[socket.socket], timeout_s: float | None) -> None:
         """Wait for requests on `sockets`, for a FREEZE to get its locks, or for the loss of such locks."""
-        holders = {frozen.socket: path for path, frozen in self._frozen.items()}
-        freezing = {each.frozen.socket: path for path, each in self._freezing.items()}
-        ready, _, _ = select.select([*sockets, *holders, *freezing], [], [], timeout_s)
+        holders = {holder.socket: path for path, holder in self._frozen.items()}
+        freezing = {each.holder.socket: path for path, each in self._freezing.items()}
+        ready = _readable([*sockets, *holders, *freezing], timeout_s)
         for each in ready:
             if each in holders:
                 raise StoreError(f"cannot keep {holders[each]!r} frozen: the process that locked it is gone")
@@ -226,6 +177,8 @@ class Worker:
         if request.task == Plain(Kind.FORGET):
             self._thaw(path)
             if forgotten := self._sessions.pop(path, None):
+                if self._shared is not None:
+                    self._shared.forget(forgotten.tdb)
                 forgotten.tdb.close()
             return b""
         session = self._session(request.database)
@@ -244,28 +197,38 @@ class Worker:
             parts.close()
 
     def _begin_freeze(self, request: Request) -> bool:
-        """Start a process that takes all locks. Returns False if the database is frozen already."""
+        """Freeze a database. Returns True if a process has to wait for its locks first."""
         path = request.database.path
         if path in self._frozen:
             return False
         session = self._session(request.database)
-        holding = [*self._frozen.values(), *(each.frozen for each in self._freezing.values())]
-        inherited = [self._connection.fileno(), *(frozen.socket.fileno() for frozen in holding)]
-        self._freezing[path] = Freezing(request.job_id, Frozen(session, inherited), session)
+        if self._shared is None:
+            self._shared = self._start_holder(list(self._sessions.values()))
+        if self._shared.try_lock(session.tdb):
+            self._frozen[path] = self._shared
+            return False
+        holder = self._start_holder([session])
+        holder.begin_lock(session.tdb)
+        self._freezing[path] = Freezing(request.job_id, holder, session)
         self._poll.running = None
         return True
+
+    def _start_holder(self, sessions: list[Session]) -> Holder:
+        others = {self._shared, *self._frozen.values(), *(each.holder for each in self._freezing.values())}
+        sockets = [self._connection, *(holder.socket for holder in others if holder is not None)]
+        return Holder([*sockets, *(each.tdb for each in sessions if not each.in_transaction)])
 
     def _settle(self, path: str) -> None:
         """End a FREEZE that got its locks or failed. The jobs that waited for it go on."""
         freezing = self._freezing.pop(path)
         status, data = 0, b""
         try:
-            freezing.frozen.settle()
+            freezing.holder.finish_lock(freezing.session.tdb)
         except StoreError as error:
-            freezing.frozen.end()
+            freezing.holder.end()
             status, data = status_of(error), str(error).encode("utf-8", "replace")
         else:
-            self._frozen[path] = freezing.frozen
+            self._frozen[path] = freezing.holder
             freezing.session.is_frozen = True
         self._poll.put_back(freezing.held)
         self._connection.sendall(Answer(freezing.job_id, status, True, data).pack())
@@ -274,7 +237,7 @@ class Worker:
         for path, freezing in list(self._freezing.items()):
             if freezing.job_id == job_id:
                 del self._freezing[path]
-                freezing.frozen.end()
+                freezing.holder.end()
                 self._poll.put_back(freezing.held)
             elif held := [request for request in freezing.held if request.job_id == job_id]:
                 freezing.held.remove(held[0])
@@ -285,8 +248,10 @@ class Worker:
     def _thaw(self, path: str) -> None:
         if session := self._sessions.get(path):
             session.thaw()
-        if frozen := self._frozen.pop(path, None):
-            frozen.end()
+            if holder := self._frozen.pop(path, None):
+                holder.release(session.tdb)
+                if holder is not self._shared:
+                    holder.end()
 
     def _session(self, database: Database) -> Session:
         session = self._sessions.get(database.path)
@@ -301,25 +266,31 @@ class Worker:
         return session
 
 
-def main() -> None:
-    """Serve the socket whose descriptor is the only argument."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
+def _readable(sockets: list[socket.socket], timeout_s: float | None) -> list[socket.socket]:
+    # Not `select.select`, which takes no descriptor above 1023: each database has one.
+    poll = select.poll()
+    for each in sockets:
+        poll.register(each, select.POLLIN)
+    ready = dict(poll.poll(None if timeout_s is None else timeout_s * 1000))
+    return [each for each in sockets if each.fileno() in ready]
+
+
+def run(connection: socket.socket) -> NoReturn:
+    """Be a worker until the socket closes, then end this process."""
     status = 0
-    with socket.socket(fileno=int(sys.argv[1])) as connection:
-        die_with_parent(peer_pid(connection))
-        widen(connection)
-        try:
-            Worker(connection).run()
-        except (EOFError, BrokenPipeError, ConnectionResetError):
-            pass
-        except (StoreError, ProtocolError) as error:
-            sys.stderr.write(f"bulk worker: {error}\n")
-            sys.stderr.flush()
-            status = 1
+    widen(connection)
+    try:
+        Worker(connection).run()
+    except (EOFError, ConnectionError):
+        pass
+    except (StoreError, ProtocolError) as error:
+        sys.stderr.write(f"bulk worker: {error}\n")
+        sys.stderr.flush()
+        status = 1
     # Exit without clean-up: the kernel releases robust mutexes only if they are still mapped. Child processes
     # that hold locks end with this one.
     os._exit(status)
 
 
 if __name__ == "__main__":
-    main()
+    run(from_daemon())

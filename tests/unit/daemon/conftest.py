@@ -14,6 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -126,6 +127,17 @@ class Daemon:
         children = Path(f"/proc/{self.pid}/task/{self.pid}/children").read_text().split()
         return [int(pid) for pid in children if module in command_of(int(pid))]
 
+    def forked(self, kind: str = "") -> list[int]:
+        """Pids of the fork server's living children, or only of each "worker" or "waiter"."""
+        found = []
+        for server in self.children("ctdbpy.store.fork_server"):
+            with suppress(OSError):
+                for pid in Path(f"/proc/{server}/task/{server}/children").read_text().split():
+                    with suppress(OSError):
+                        if f"ctdbpy-{kind}" in Path(f"/proc/{pid}/comm").read_text() and is_alive(int(pid)):
+                            found.append(int(pid))
+        return found
+
     def log(self) -> str:
         """All its log lines."""
         return self.log_path.read_text()
@@ -202,7 +214,7 @@ def wait_for_idle_workers(daemon: Daemon) -> None:
     used: list[float] = []
 
     def is_still() -> bool:
-        used.append(sum(cpu_s(pid) for pid in daemon.children("ctdbpy.store.worker")))
+        used.append(sum(cpu_s(pid) for pid in daemon.forked("worker")))
         return len(used) > 30 and used[-1] == used[-30]
 
     wait_until(is_still, "the workers are idle")

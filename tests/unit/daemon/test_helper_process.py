@@ -6,24 +6,17 @@ from __future__ import annotations
 import asyncio
 import socket
 
-import pytest
-
-from ctdbpy.daemon import helper_process
-from ctdbpy.daemon.helper_process import HelperProcess
-from ctdbpy.host.children import Children
+from ctdbpy.daemon.helper_process import HelperSocket
 
 
-def test_the_last_words_of_a_process_are_heard_if_sending_to_it_fails(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_the_last_words_of_a_process_are_heard_if_sending_to_it_fails() -> None:
     """The lock helper says why it gives the lock up, and ends, while the daemon is paused."""
     heard: list[str] = []
 
     async def run() -> None:
         ours, its = socket.socketpair()
         ours.setblocking(False)
-        monkeypatch.setattr(helper_process, "start_helper", lambda *_args, **_options: (None, ours))
-        process = HelperProcess(Children(), "a.module")
+        process = HelperSocket(ours, its.close)
         ended = asyncio.Event()
 
         def on_end(reason: str) -> None:

@@ -70,7 +70,7 @@ def test_many_locks_are_waited_for_at_the_same_time(daemon: Daemon) -> None:
             for reqid, key in enumerate(keys, 1):
                 send_call(waiting, db_id, key, reqid)
             # The highest allowed number of waiters.
-            wait_until(lambda: len(daemon.children("ctdbpy.store.waiter")) == 32, "32 waiters")
+            wait_until(lambda: len(daemon.forked("waiter")) == 32, "32 waiters")
             assert p99_s(other, db_id) < CALL_P99_S
             for key in keys:
                 tdb.chainunlock(key)
@@ -84,13 +84,14 @@ def test_the_death_of_a_waiter_loses_no_answer(daemon: Daemon) -> None:
         with Tdb.open(path, flags=flags, open_flags=os.O_RDWR) as tdb:
             tdb.chainlock(b"held")
             send_call(waiting, db_id, b"held", 7)
+            wait_until(lambda: daemon.forked("waiter"), "a waiter")
             for _ in range(3):
-                waiters = daemon.children("ctdbpy.store.waiter")
+                waiters = daemon.forked("waiter")
                 for pid in waiters:
                     os.kill(pid, signal.SIGKILL)
                 daemon.wait_log(f"waiter process ({'|'.join(map(str, waiters))}) is lost: ")
                 assert other.control(Control.PING).status >= 1
-                wait_until(lambda: daemon.children("ctdbpy.store.waiter"), "another waiter")
+                wait_until(lambda: daemon.forked("waiter"), "another waiter")
             tdb.chainunlock(b"held")
             assert waiting.receive().reqid == 7
 
@@ -103,7 +104,7 @@ def test_a_database_can_be_detached_while_a_client_waits_for_its_lock(daemon: Da
             for number in range(40):
                 tdb.chainlock(b"held %d" % number)
                 send_call(waiting, db_id, b"held %d" % number, number)
-            wait_until(lambda: len(daemon.children("ctdbpy.store.waiter")) == 32, "32 waiters")
+            wait_until(lambda: len(daemon.forked("waiter")) == 32, "32 waiters")
             other.ask(Control.SET_TUNABLE, TunableValue("AllowClientDBAttach", 0))
             other.ask(Control.DB_DETACH, db_id)
             wait_until(lambda: other.control(Control.GET_DBNAME, db_id).status != 0, "it is detached")
@@ -137,7 +138,7 @@ def test_the_death_of_a_worker_thaws_its_database(daemon: Daemon) -> None:
         frozen = [connection.attach(f"frozen{number}.tdb")[0] for number in range(4)]
         for db_id in frozen:
             connection.ask(Control.DB_FREEZE, db_id)
-        workers = daemon.children("ctdbpy.store.worker")
+        workers = daemon.forked("worker")
         for pid in workers:
             os.kill(pid, signal.SIGKILL)
         for db_id in frozen:

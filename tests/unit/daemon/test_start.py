@@ -85,7 +85,7 @@ def test_files_of_a_killed_daemon_are_taken_over_and_logged(daemon: Daemon) -> N
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_ends_the_daemon_in_order_and_soon(daemon: Daemon, number: signal.Signals) -> None:
-    children = daemon.children()
+    children = daemon.children() + daemon.forked()
     assert children
     began_s = time.monotonic()
     assert daemon.end(number) == 0
@@ -109,7 +109,8 @@ def test_the_shutdown_control_ends_the_daemon_as_a_signal_does(daemon: Daemon) -
 
 
 def test_a_killed_daemon_takes_its_helpers_along(daemon: Daemon) -> None:
-    children = daemon.children()
+    wait_until(lambda: daemon.forked("worker") and daemon.forked("waiter"), "its helpers run")
+    children = daemon.children() + daemon.forked()
     assert len(children) >= 3
     daemon.end(signal.SIGKILL)
     wait_until(lambda: not [pid for pid in children if is_alive(pid)], "its helpers are gone")

@@ -25,6 +25,8 @@ def test_helpers_are_of_the_daemons_own_release(make: Cluster, tmp_path: Path) -
     (installed / "ctdbpy" / "__init__.py").write_text("raise SystemExit('this is another release')\n")
     for helper in daemon.children("ctdbpy.store."):
         os.kill(helper, signal.SIGKILL)
+    daemon.wait_log("fork server .* is lost")
+    daemon.wait_log("(?s)(worker process [0-9]+ is lost.*){3}")
     with daemon.connect() as client:
         db_id, _path, _flags = client.attach("some.tdb")
         client.ask(Control.DB_FREEZE, db_id)

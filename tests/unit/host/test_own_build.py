@@ -40,8 +40,7 @@ def test_every_helper_can_be_imported_from_the_copy_alone(build: OwnBuild) -> No
         "guard.loop",
         "host.address_helper",
         "host.lock_helper",
-        "store.waiter",
-        "store.worker",
+        "store.fork_server",
         "config.apart",
     )
     names = ", ".join(f"ctdbpy.{module}" for module in modules)

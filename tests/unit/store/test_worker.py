@@ -6,6 +6,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -246,3 +247,33 @@ def test_a_worker_that_loses_its_freeze_ends(tdb: Tdb, worker: WorkerProcess) ->
     (holder,) = Path(f"/proc/{worker.child.pid}/task/{worker.child.pid}/children").read_text().split()
     os.kill(int(holder), 9)
     assert worker.child.wait(LIMIT_S) == 1
+
+
+def test_one_process_holds_all_databases_that_no_client_uses(tmp_path: Path, worker: WorkerProcess) -> None:
+    with ExitStack() as stack:
+        paths = [tmp_path / f"{number}.tdb" for number in range(5)]
+        first, *others = [stack.enter_context(Tdb.open(path, flags=MUTEX)) for path in paths]
+        for each in (first, *others):
+            assert worker.run(database(each), Plain(Kind.FREEZE))[1].status == 0
+        (holder,) = Path(f"/proc/{worker.child.pid}/task/{worker.child.pid}/children").read_text().split()
+        worker.run(database(first), Plain(Kind.FORGET))
+        assert first.chainlock_nonblock(b"key")
+        assert not any(each.chainlock_nonblock(b"key") for each in others)
+        assert first.path not in [os.readlink(entry) for entry in Path(f"/proc/{holder}/fd").iterdir()]
+
+
+def test_a_freeze_succeeds_after_the_idle_holder_was_killed(tdb: Tdb, worker: WorkerProcess) -> None:
+    for kind in (Kind.FREEZE, Kind.THAW):
+        worker.run(database(tdb), Plain(kind))
+    os.kill(int(Path(f"/proc/{worker.child.pid}/task/{worker.child.pid}/children").read_text()), 9)
+    assert worker.run(database(tdb), Plain(Kind.FREEZE))[1].status == 0
+    assert not tdb.chainlock_nonblock(b"key")
+
+
+def test_records_that_only_the_transaction_has_are_pulled_and_wiped(tdb: Tdb, worker: WorkerProcess) -> None:
+    for task in (Plain(Kind.FREEZE), Plain(Kind.BEGIN), jobs.Push(buffer(record(b"new", b"1")), 0, (0,))):
+        assert worker.run(database(tdb), task)[1].status == 0
+    assert worker.run(database(tdb), jobs.Pull())[1].count == 1
+    for kind in (Kind.WIPE, Kind.COMMIT, Kind.THAW):
+        assert worker.run(database(tdb), Plain(kind))[1].status == 0
+    assert list(tdb.traverse()) == []

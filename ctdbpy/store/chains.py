@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Tells which hash chains of a TDB file are empty, so that work on a whole database can leave them out.
+
+A file has 100,001 chains, and most of Samba's databases use few of them. libtdb takes 2 ms to visit them all,
+while clients wait for the recovery. Reading the table of chains takes a twentieth of that.
+
+A file begins with a header. If its locks are mutexes, these follow, and then the header again. After it
+come the offset of the first free area and the offset of each chain's first record, or 0.
+
+Source: Samba's lib/tdb/common/tdb_private.h (tdb_header) and mutex.c.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from typing import Final
+
+from ctdbpy.store.tdb import Tdb
+
+#: Version, number of chains, features, and bytes before the second header.
+_HEADER: Final = struct.Struct("=32xII20xII100x")
+_VERSION: Final = 0x2601196D
+_FEATURE_MUTEXES: Final = 1
+_OFFSET_BYTES: Final = 4
+
+
+def chain_starts(tdb: Tdb) -> bytes | None:
+    """Return four bytes for each chain, all 0 if it is empty. None: the file's layout is not the known one.
+
+    This reads the file, not an open transaction. The result holds only while all chains are locked.
+    """
+    size = tdb.hash_size * _OFFSET_BYTES
+    try:
+        first = _HEADER.unpack(os.pread(tdb.fileno(), _HEADER.size, 0))
+        version, chains, features, skipped = first
+        if version != _VERSION or chains != tdb.hash_size or features != (_FEATURE_MUTEXES if skipped else 0):
+            return None
+        if _HEADER.unpack(os.pread(tdb.fileno(), _HEADER.size, skipped)) != first:
+            return None
+        starts = os.pread(tdb.fileno(), size, skipped + _HEADER.size + _OFFSET_BYTES)
+    except (OSError, struct.error):
+        return None
+    return starts if len(starts) == size else None
+
+
+def are_empty(starts: bytes | None) -> bool:
+    """True if this result of `chain_starts` proves that the file has no record."""
+    return starts is not None and starts == bytes(len(starts))
