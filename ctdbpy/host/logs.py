@@ -16,6 +16,7 @@ import os
 import queue
 import socket
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Callable, Mapping
@@ -32,6 +33,8 @@ NOTICE = 25
 """Python's number for a level that logging does not have: between INFO and WARNING."""
 
 QUEUE_LINES_MAX = 10_000
+# For the thread that writes. The daemon locks its memory, which fills the whole stack: usually 8 MiB.
+_STACK_BYTES = 512 << 10
 
 _LEVELS = ((0, logging.ERROR), (2, logging.WARNING), (4, NOTICE), (9, logging.INFO), (10, logging.DEBUG))
 """(highest CTDB level, Python's level) in order."""
@@ -61,7 +64,11 @@ class Logs:
         self._logger.propagate = False
         self._logger.setLevel(python_level(level))
         self._logger.addHandler(self._lines)
-        self._listener.start()
+        usual = threading.stack_size(_STACK_BYTES)
+        try:
+            self._listener.start()
+        finally:
+            threading.stack_size(usual)
 
     @classmethod
     def open(
