@@ -125,6 +125,10 @@ class Switch:
         for side in SIDES:
             lines += [f"link add {side} type bridge mcast_snooping 0", f"link set {side} up"]
         _ip(lines)
+        for setting in Path("/proc/sys/net/bridge").glob("bridge-nf-call-*"):
+            # A real switch runs no firewall, and costs the sender no processor time for it. Each network
+            # namespace has its own setting.
+            setting.write_text("0")
         addresses: dict[str, str] = {}
         for host in self._hosts.values():
             addresses[host.name] = host.address(host.sides[0])
