@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What a cluster of more nodes costs on one machine: `benchmarks/scale`.
 
-For each number of nodes: how long a cold start takes, what an idle node needs, and how soon the others have
-recovered after one node has lost its power.
+For each number of nodes: how long a cold start takes, what an idle node needs, and how soon after one node
+has lost its power the others have recovered and its public address answers again.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ def _is_as_wanted(flags: tuple[int, ...], dead: int) -> bool:
 
 def measure(flavour: str, count: int, idle_s: float) -> dict[str, float]:
     """Build a cluster, measure it, and take it down."""
-    side = Side(flavour, nodes=count)
+    side = Side(flavour, nodes=count, clients=1, addresses=[f"10.78.0.{200 + n}/24" for n in range(count)])
     hosts = side.lab.nodes
     with side.lab, ExitStack() as stack:
         side.cluster.configure()
@@ -103,7 +103,7 @@ def measure(flavour: str, count: int, idle_s: float) -> dict[str, float]:
         began_s = time.monotonic()
         with ThreadPoolExecutor(count) as pool:
             list(pool.map(side.cluster.start, hosts))
-        generation = eyes.wait(hosts)
+        eyes.wait(hosts)
         start_s = time.monotonic() - began_s
         workers = []
         for host in hosts:
@@ -120,23 +120,43 @@ def measure(flavour: str, count: int, idle_s: float) -> dict[str, float]:
         idle = (spent_ns() - before_ns) / 1e9 / (time.monotonic() - began_s) / count
         memory_kib = [worker.ask("memory")["Pss"] for worker in workers]
         victim, others = hosts[-1], hosts[:-1]
+        generation = eyes.wait(hosts)
         eyes.forget(victim)
+        address = _address_of(side, victim)
+        _wait_for_answer(side, address)
         began_s = time.monotonic()
         side.lab.power_off(victim)
-        eyes.wait(others, 1, generation)
+        with ThreadPoolExecutor(1) as pool:
+            answered = pool.submit(_wait_for_answer, side, address)
+            eyes.wait(others, 1, generation)
+            recovered_s = time.monotonic()
         return {
             "cold start s": start_s,
             "idle %": idle * 100,
             "MB": sum(memory_kib) / count * 1024 / 1e6,
-            "recovery s": time.monotonic() - began_s,
+            "recovery s": recovered_s - began_s,
+            "address s": answered.result() - began_s,
         }
+
+
+def _address_of(side: Side, host: str) -> str:
+    """Return a public address that this host serves."""
+    rows = (line.split("|") for line in side.cluster.tool(host, "-X", "ip").stdout.splitlines())
+    return next(row[1] for row in rows if row[2] == host[1:])
+
+
+def _wait_for_answer(side: Side, address: str) -> float:
+    """Have a client ask an address every 10 ms, and return when the first answer came."""
+    ping = f"until ping -nq -i 0.01 -c 1 -w 5 {address}; do :; done"
+    side.lab.run(side.lab.clients[0], ["sh", "-c", ping], timeout_s=LIMIT_S)
+    return time.monotonic()
 
 
 def main() -> int:
     """Measure what the command line asks for."""
     parser = argparse.ArgumentParser(prog="./dev bench scale", description=__doc__)
-    parser.add_argument("nodes", nargs="*", type=int, default=[3, 8, 16], help="default: 3 8 16")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("nodes", nargs="*", type=int, default=[3, 8, 16, 32], help="default: 3 8 16 32")
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument(
         "--idle-seconds", type=float, default=10.0, help="how long to look at an idle cluster"
     )

@@ -9,6 +9,7 @@ import os
 import select
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Any, Self
@@ -100,10 +101,13 @@ class Side:
         clients: int = 0,
         secure: bool = False,
         on_disk: bool = False,
+        addresses: Sequence[str] = (),
     ) -> None:
         self.flavour = f"{flavour}, secure links" if secure else flavour
         self.lab = Lab(nodes=nodes, clients=clients, on_disk=on_disk)
-        self.cluster = Cluster(self.lab, flavour, log_level="NOTICE", priority=True, secure=secure)
+        self.cluster = Cluster(
+            self.lab, flavour, log_level="NOTICE", priority=True, secure=secure, public_addresses=addresses
+        )
         self.nodes: list[Node] = []
 
     def __enter__(self) -> Self:

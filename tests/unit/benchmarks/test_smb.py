@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from benchmarks.report import Table
-from benchmarks.scaling import verdicts
+from benchmarks.scaling import BOUNDS
 from benchmarks.smb_questions import torture_result
 from ctdbpy.errors import LabError
 
@@ -29,8 +29,8 @@ def test_a_failed_smbtorture_is_quoted() -> None:
 
 
 def test_the_median_of_all_rounds_is_compared_with_its_bound() -> None:
-    table = Table("scale")
+    table = Table("scale", BOUNDS)
     for start_s in (2.0, 2.4, 9.0):
-        table.add({"3": {"cold start s": start_s, "idle %": 1.6, "MiB": 79.0, "recovery s": 0.5}})
-    assert [line.rsplit(" ", 1)[1] for line in verdicts(table, "ctdbpy", [3])] == ["met", "MISSED", "met"]
-    assert verdicts(table, "debian", [3]) == []
+        table.add({"3 nodes": {"cold start s": start_s, "idle %": 1.6, "MB": 79.0, "recovery s": 0.5}})
+    verdicts = [line.rsplit(" ", 1)[1] for line in table.render().splitlines() if "wanted" in line]
+    assert verdicts == ["met", "MISSED", "met"]
