@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sized
+from collections.abc import Sized
 from typing import Protocol
 
 from ctdbpy.core.effects import Exit, LogLevel, NotifyServiceManager
@@ -169,7 +169,12 @@ class Components:
     @property
     def deadline_s(self) -> float | None:
         """When the first timer or sleeping procedure is due."""
-        return min(self._deadlines(), default=None)
+        first_s = self.runner.deadline_s
+        for machine in self._machines:
+            due_s = machine.deadline_s
+            if due_s is not None and (first_s is None or due_s < first_s):
+                first_s = due_s
+        return first_s
 
     def wake(self, now_s: float) -> bool:
         """Run all timers that are due. Returns True if there were any."""
@@ -257,8 +262,3 @@ class Components:
         await self.addresses.operations.finish()
         await self.farewell.say()
         self.state.emit(Exit(0, reason))
-
-    def _deadlines(self) -> Iterator[float]:
-        for machine in (self.runner, *self._machines):
-            if machine.deadline_s is not None:
-                yield machine.deadline_s

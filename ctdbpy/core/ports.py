@@ -85,6 +85,12 @@ class Records(Protocol):
     def schedule_deletion(self, db_id: int, header: bytes, key: bytes) -> None:
         """Queue an empty record for deletion. header: the 24 bytes that it must still have then."""
 
+    def lmaster_of(self, key: bytes) -> int:
+        """The lmaster of a key by the present map; -1 if the map is empty."""
+
+    def count_deletions(self, db_id: int) -> int:
+        """The number of records that are queued for deletion."""
+
     def take_deletions(self, db_id: int, limit: int) -> list[tuple[bytes, bytes]]:
         """Remove up to `limit` records from the queue and return them as (key, header)."""
 

@@ -9,7 +9,7 @@ inputs always give the same run.
 from __future__ import annotations
 
 import heapq
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from typing import Any, Generic, TypeVar
 
@@ -146,7 +146,8 @@ class Runner:
 
     def __init__(self) -> None:
         self.now_s = 0.0
-        self._ready: deque[Procedure[Any]] = deque()
+        # A queue without duplicates: a recovery has thousands of procedures.
+        self._ready: OrderedDict[Procedure[Any], None] = OrderedDict()
         self._sleepers: list[tuple[float, int, Promise[None]]] = []
         self._slept = 0
 
@@ -165,13 +166,12 @@ class Runner:
     def spawn(self, name: str, coro: Coroutine[Any, Any, T]) -> Procedure[T]:
         """Start a procedure. It begins when the runner runs next."""
         procedure = Procedure(self, name, coro)
-        self._ready.append(procedure)
+        self.make_ready(procedure)
         return procedure
 
     def make_ready(self, procedure: Procedure[Any]) -> None:
         """Let the procedure advance when the runner runs next."""
-        if procedure not in self._ready:
-            self._ready.append(procedure)
+        self._ready[procedure] = None
 
     def sleep(self, seconds: float) -> Promise[None]:
         """A promise that is done after this many seconds."""
@@ -196,7 +196,7 @@ class Runner:
     def run(self) -> None:
         """Advance all procedures until each of them waits for something."""
         while self._ready:
-            self._ready.popleft().advance()
+            self._ready.popitem(last=False)[0].advance()
 
     async def gather(self, name: str, coros: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
         """Run procedures side by side and return their results in order.

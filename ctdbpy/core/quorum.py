@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from enum import Enum
+from functools import cached_property
 from typing import Final, Self
 
 #: In the text of an agreement: separates the rule in force from the next one.
@@ -78,7 +79,7 @@ class Rule:
 _MEMBERS_MAX: Final = 1024
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Agreement:
     """The rule that all nodes follow. During a change, nodes have to meet the next rule, `coming`, too.
 
@@ -90,18 +91,18 @@ class Agreement:
     rule: Rule
     coming: Rule | None = None
 
-    @property
+    @cached_property
     def rules(self) -> tuple[Rule, ...]:
         """The rules that a node has to meet now."""
         return (self.rule,) if self.coming is None else (self.rule, self.coming)
 
-    @property
+    @cached_property
     def quorum(self) -> Quorum:
         """LOCK if any rule in force needs the lock, otherwise MAJORITY if any needs one, otherwise NONE."""
         found = [each.quorum for each in self.rules]
         return next((each for each in (Quorum.LOCK, Quorum.MAJORITY) if each in found), Quorum.NONE)
 
-    @property
+    @cached_property
     def needs_majority(self) -> bool:
         return any(each.votes for each in self.rules)
 

@@ -34,7 +34,6 @@ from ctdbpy.wire.constants import (
 )
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.profiles import Profile
-from ctdbpy.wire.records import jenkins_hash
 from ctdbpy.wire.structures import Connection, Timeval
 from ctdbpy.wire.tunables import Tunables
 
@@ -231,6 +230,8 @@ class State:
         self.agreement_waits = ""
         self.clients: dict[int, Client] = {}
         self.databases: dict[int, Database] = {}
+        #: Counter: increased when a database is attached or detached.
+        self.attaches = 0
         self.recovery_started_s: float | None = None
         self.recovery_ended_s: float | None = None
         self.recoveries = 0
@@ -354,10 +355,6 @@ class State:
             case _ if destnode == BROADCAST_CONNECTED:
                 return self.connected()
         return [destnode]
-
-    def lmaster(self, key: bytes) -> int:
-        """The node that keeps track of which node owns the record with this key."""
-        return self.lmasters[jenkins_hash(key) % len(self.lmasters)] if self.lmasters else NOBODY
 
     # -- changes that the record engine has to know --------------------------------------------
 

@@ -284,6 +284,16 @@ cdef class RecordsPort(Relays):
         if len(header) == HEADER_BYTES:
             self.schedule_deleting(self.need(db_id), header, key, len(key))
 
+    def lmaster_of(self, bytes key not None):
+        """The lmaster of a key by the present map; -1 if the map is empty."""
+        if self.lmasters.empty():
+            return -1
+        return self.lmaster(key, <uint32_t>len(key))
+
+    def count_deletions(self, uint32_t db_id):
+        """The number of entries in the queue."""
+        return self.need(db_id).deletions.size()
+
     def take_deletions(self, uint32_t db_id, size_t limit):
         """Remove and return up to `limit` entries of the queue: (key, header)."""
         cdef Db *db = self.need(db_id)
@@ -357,6 +367,11 @@ cdef class RecordsPort(Relays):
         self.need(db_id).stats.vacuum_latency.add(duration_s)
 
     # -- counters ----------------------------------------------------------------------------
+
+    @property
+    def calls(self):
+        """Calls of clients for records, since the counters were last reset."""
+        return self.counters.total_calls
 
     def counters_by_name(self):
         """Counters by their name in upstream's statistics, groups with a dot."""

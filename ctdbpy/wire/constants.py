@@ -4,7 +4,8 @@
 from __future__ import annotations
 
 from enum import IntEnum, IntFlag
-from typing import Final
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final
 
 MAGIC: Final = 0x43544442
 VERSION: Final = 1
@@ -50,7 +51,15 @@ class Operation(IntEnum):
     REQ_TUNNEL = 10
 
 
-class NodeFlag(IntFlag):
+class _Flags(IntFlag):
+    """Flags that remember what `&` and `|` gave. The core asks dozens a step, and `IntFlag` is slow at it."""
+
+    if not TYPE_CHECKING:
+        __and__ = __rand__ = lru_cache(maxsize=1024, typed=True)(IntFlag.__and__)
+        __or__ = __ror__ = lru_cache(maxsize=1024, typed=True)(IntFlag.__or__)
+
+
+class NodeFlag(_Flags):
     DISCONNECTED = 0x01
     UNHEALTHY = 0x02
     PERMANENTLY_DISABLED = 0x04
@@ -84,7 +93,7 @@ def flags_named(text: str) -> NodeFlag:
     return flags
 
 
-class RecordFlag(IntFlag):
+class RecordFlag(_Flags):
     """Flags in a record's header; the two PERSISTENT ones mean something to Samba's newer clients only."""
 
     PERSISTENT = 0x00000001
@@ -99,7 +108,7 @@ class RecordFlag(IntFlag):
     RO_FLAGS = RO_HAVE_DELEGATIONS | RO_HAVE_READONLY | RO_REVOKING_READONLY | RO_REVOKE_COMPLETE
 
 
-class DbFlag(IntFlag):
+class DbFlag(_Flags):
     """Kind and modes of a database; no kind bit means volatile."""
 
     PERSISTENT = 0x01
@@ -108,7 +117,7 @@ class DbFlag(IntFlag):
     REPLICATED = 0x08
 
 
-class TdbFlag(IntFlag):
+class TdbFlag(_Flags):
     """libtdb's open flags, as DB_OPEN_FLAGS answers them."""
 
     CLEAR_IF_FIRST = 1
@@ -126,7 +135,7 @@ class TdbFlag(IntFlag):
     MUTEX_LOCKING = 4096
 
 
-class CallFlag(IntFlag):
+class CallFlag(_Flags):
     IMMEDIATE_MIGRATION = 0x1
     VACUUM_MIGRATION = 0x2
     WANT_READONLY = 0x4
@@ -140,7 +149,7 @@ class CallId(IntEnum):
     FETCH_WITH_HEADER = 0xFF000003
 
 
-class ControlFlag(IntFlag):
+class ControlFlag(_Flags):
     """Flags of a REQ_CONTROL; the upper half means something else for each opcode."""
 
     NOREPLY = 0x00000001
@@ -149,7 +158,7 @@ class ControlFlag(IntFlag):
     OPCODE_SPECIFIC = 0xFFFF0000
 
 
-class TunnelFlag(IntFlag):
+class TunnelFlag(_Flags):
     REQUEST = 0x01
     REPLY = 0x02
     NOREPLY = 0x10
@@ -158,7 +167,7 @@ class TunnelFlag(IntFlag):
 TUNNEL_TEST: Final = 0xFFFFFFFF00000000
 
 
-class Capability(IntFlag):
+class Capability(_Flags):
     """Roles that a node accepts, and features of its daemon. LVS and NATGW are obsolete."""
 
     RECMASTER = 0x00000001

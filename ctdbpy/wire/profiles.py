@@ -12,6 +12,7 @@ Source: docs/protocol.md, "Own controls and messages".
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
@@ -57,7 +58,7 @@ def is_free(view: str) -> bool:
     return view.startswith(_FREE)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Profile(Structure):
     """What a node tells about itself: pairs of a name and a line of text."""
 
@@ -82,7 +83,11 @@ class Profile(Structure):
 
     def get(self, name: str) -> str:
         """The text with this name; "" if the node does not send it."""
-        return dict(self.fields).get(name, "")
+        return self._by_name.get(name, "")
+
+    @cached_property
+    def _by_name(self) -> dict[str, str]:
+        return dict(self.fields)
 
     @property
     def version(self) -> str:

@@ -17,7 +17,8 @@ from ctdbpy.wire.codecs import Structure
 #: The key, with its NUL, under which persistent and replicated databases keep their sequence number, a u64.
 SEQNUM_KEY: Final = b"__db_sequence_number__\0"
 
-_HEADER: Final = struct.Struct("=QIII4x")
+#: The fields of `RecordHeader`, for loops in which making the object would take most of the time.
+HEADER: Final = struct.Struct("=QIII4x")
 _REC_DATA: Final = struct.Struct("=IIII")
 _REC_BUFFER: Final = struct.Struct("=II")
 
@@ -39,11 +40,11 @@ class RecordHeader:
     flags: int = 0
 
     def pack(self) -> bytes:
-        return pack_numbers(_HEADER, (self.rsn, self.dmaster, self.reserved, self.flags), "RecordHeader")
+        return pack_numbers(HEADER, (self.rsn, self.dmaster, self.reserved, self.flags), "RecordHeader")
 
     @classmethod
     def unpack(cls, data: Buffer, offset: int = 0) -> Self:
-        return cls(*unpack_numbers(_HEADER, data, offset, "RecordHeader"))
+        return cls(*unpack_numbers(HEADER, data, offset, "RecordHeader"))
 
     def write(self, writer: Writer) -> None:
         writer.raw(self.pack())

@@ -64,7 +64,7 @@ class KeepsTheFirstCopy(Merge):
         super().add(RecBuffer(records.db_id, fresh).pack(), pnn)
         return len(records.records)
 
-    def add_own(self, tdb: Tdb, pnn: int) -> int:
+    def add_own(self, tdb: Tdb, pnn: int, starts: bytes | None = None) -> int:
         return sum(self.add(buffer, pnn) for buffer in pull(tdb, db_id=0))
 
 

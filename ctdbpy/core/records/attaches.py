@@ -53,6 +53,7 @@ class Attaches:
         self._state.records.attach(db_id, name, flags)
         database = Database(db_id, name, flags)
         self._state.databases[db_id] = database
+        self._state.attaches += 1
         # During a recovery the generation is the new one already. This empty copy must not have it before the
         # recovery has filled it: if the recovery fails, it would look current.
         is_valid = not self._state.is_recovering
@@ -89,6 +90,7 @@ class Attaches:
     def detach(self, database: Database) -> None:
         """Close a volatile database and forget it."""
         del self._state.databases[database.db_id]
+        self._state.attaches += 1
         self._state.records.detach(database.db_id)
         self._state.log(LogLevel.NOTICE, f"detached {database.name!r}")
 

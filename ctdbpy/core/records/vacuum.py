@@ -25,7 +25,7 @@ from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
+from ctdbpy.wire.records import HEADER, RecBuffer, RecData, RecordHeader
 
 _T = TypeVar("_T")
 
@@ -41,24 +41,15 @@ FETCHES_MAX: Final = 100_000
 
 
 @dataclass(frozen=True, slots=True)
-class Doomed:
-    """An empty record, and the header that it must still have when it is deleted."""
-
-    key: bytes
-    header: RecordHeader
-
-    def rec_data(self, reqid: int = 0) -> RecData:
-        """The record in the form that is sent to other nodes."""
-        return RecData.of(self.key, self.header, reqid=reqid)
-
-
-@dataclass(frozen=True, slots=True)
 class _Sorted:
-    """Empty records by what has to be done: delete here, ask other nodes first, or leave to their lmaster."""
+    """Empty records by what has to be done: delete here, ask other nodes first, or leave to their lmaster.
 
-    delete_now: list[Doomed]
-    try_delete: list[Doomed]
-    elsewhere: dict[int, list[Doomed]]
+    The data of each is the header that it must still have when it is deleted.
+    """
+
+    delete_now: list[RecData]
+    try_delete: list[RecData]
+    elsewhere: dict[int, list[RecData]]
 
 
 class Vacuum:
@@ -70,6 +61,10 @@ class Vacuum:
         self._routing = routing
         self._jobs = jobs
         self._due_s: dict[int, float] = {}
+        self._first_s: float | None = None
+        self._attaches_seen = 0
+        #: Databases that were due, in order. The first one is being vacuumed.
+        self._turns: dict[int, None] = {}
         self._fast_runs: dict[int, int] = {}
         self._running: dict[int, Procedure[Reply]] = {}
         # By database: keys to fetch, in the order in which they were named.
@@ -82,47 +77,57 @@ class Vacuum:
     @property
     def deadline_s(self) -> float | None:
         """When the first database is due."""
-        return min(self._due_s.values(), default=None)
+        return self._first_s
 
     def settle(self) -> None:
         """Schedule new databases, forget detached ones, and stop runs that are not allowed any more."""
         databases = self._state.databases
+        if self._attaches_seen != self._state.attaches:
+            self._attaches_seen = self._state.attaches
+            self._schedule()
+        for db_id, procedure in list(self._running.items()):
+            if db_id not in databases or not self._may_run(databases[db_id]):
+                procedure.cancel()
+
+    def _schedule(self) -> None:
+        databases = self._state.databases
         for db_id, database in databases.items():
-            if database.is_volatile and db_id not in self._due_s:
+            if db_id not in self._due_s and database.is_volatile:
                 self._due_s[db_id] = self._state.now_s + self._interval_s
         for db_id in [each for each in self._due_s if each not in databases]:
             del self._due_s[db_id]
             self._fast_runs.pop(db_id, None)
             self._fetches.pop(db_id, None)
             self._thinned.discard(db_id)
-        for db_id, procedure in list(self._running.items()):
-            if db_id not in databases or not self._may_run(databases[db_id]):
-                procedure.cancel()
+        self._first_s = min(self._due_s.values(), default=None)
 
     def wake(self, now_s: float) -> None:
-        """Start a run for a database that is due. Only one runs at a time."""
-        for db_id, due_s in list(self._due_s.items()):
-            if due_s > now_s:
-                continue
-            database = self._state.databases[db_id]
-            if not self._may_run(database):
-                self._due_s[db_id] = now_s + self._interval_s
-            elif self._running:
-                self._due_s[db_id] = now_s + _RETRY_S
-            else:
-                self._due_s[db_id] = now_s + self._interval_s
+        """Start runs for the databases that are due."""
+        due = [db_id for db_id, due_s in self._due_s.items() if due_s <= now_s]
+        self._due_s.update(dict.fromkeys(due, now_s + self._interval_s))
+        self._first_s = min(self._due_s.values(), default=None)
+        if not self._turns:
+            self._runner.spawn("vacuum", self._take_turns())
+        self._turns.update(dict.fromkeys(due))
+
+    async def _take_turns(self) -> None:
+        while self._turns:
+            db_id = next(iter(self._turns))
+            if database := self._state.databases.get(db_id):
                 count = self._state.tunables.vacuum_fast_path_count
-                full = bool(count) and self._fast_runs.get(db_id, 0) >= count
-                self._runner.spawn(f"vacuum {database.name}", self.run(database, full=full))
+                await self.run(database, full=bool(count) and self._fast_runs.get(db_id, 0) >= count)
+            del self._turns[db_id]
 
     async def run(self, database: Database, *, full: bool) -> Reply:
         """Vacuum one database. full: first search the whole file for empty records that are not queued."""
         if not database.is_volatile:
             return refuse(f"cannot vacuum {database.name!r}: it is not volatile")
-        if not self._may_run(database):
-            return refuse(f"cannot vacuum {database.name!r}: recovery is active or it is frozen")
         while self._running:
             await self._runner.sleep(_RETRY_S)
+        if self._state.databases.get(database.db_id) is not database:
+            return refuse(f"cannot vacuum {database.name!r}: it was detached")
+        if not self._may_run(database):
+            return refuse(f"cannot vacuum {database.name!r}: recovery is active or it is frozen")
         procedure = self._runner.spawn(f"vacuum {database.name}", self._run(database, full))
         self._running[database.db_id] = procedure
         limit = self._runner.sleep(self._state.tunables.vacuum_max_run_time)
@@ -145,23 +150,14 @@ class Vacuum:
         if full:
             self._fast_runs[database.db_id] = -1
             await self._scan(database)
-        # Take only what is queued now. Records that come later are left to the next run.
+        # Take only as many records as are queued now, so that the run ends while clients go on deleting.
         state = self._state
         fetches = self._fetches.pop(database.db_id, {})
-        queued: list[tuple[bytes, bytes]] = []
-        while batch := state.records.take_deletions(database.db_id, STEP):
-            queued += batch
-        try:
-            while queued:
-                batch, queued = queued[:STEP], queued[STEP:]
-                reply = await self._vacuum(database, batch)
-                if not reply.is_good:
-                    return reply
-                await self._runner.sleep(_PAUSE_S)
-        finally:
-            for key, header in queued:
-                if database.db_id in state.databases:
-                    state.records.schedule_deletion(database.db_id, header, key)
+        for _ in range(0, state.records.count_deletions(database.db_id), STEP):
+            reply = await self._vacuum(database, state.records.take_deletions(database.db_id, STEP))
+            if not reply.is_good:
+                return reply
+            await self._runner.sleep(_PAUSE_S)
         await self._fetch(database, list(fetches))
         await self._tidy(database)
         return OK
@@ -189,9 +185,11 @@ class Vacuum:
         while expected:
             for _ in range(min(len(expected), STEP)):
                 if self._is_elsewhere(database, expected[0]):
+                    await self._runner.sleep(_LOOK_S)
                     break
                 expected.popleft()
-            await self._runner.sleep(_LOOK_S)
+            else:
+                await self._runner.sleep(_PAUSE_S)
 
     def _is_elsewhere(self, database: Database, key: bytes) -> bool:
         try:
@@ -200,7 +198,8 @@ class Vacuum:
             return True
         if stored is None or len(stored) < RecordHeader.SIZE:
             return False
-        return RecordHeader.unpack(stored[: RecordHeader.SIZE]).dmaster != self._state.pnn
+        dmaster: int = HEADER.unpack_from(stored)[1]
+        return dmaster != self._state.pnn
 
     async def _scan(self, database: Database) -> None:
         """Queue every empty record that this node owns. A worker searches the file."""
@@ -234,8 +233,7 @@ class Vacuum:
         for doomed in todo.delete_now:
             self._delete(database, doomed)
         for lmaster, theirs in todo.elsewhere.items():
-            records = tuple(doomed.rec_data(reqid=state.pnn) for doomed in theirs)
-            buffer = RecBuffer(database.db_id, records)
+            buffer = RecBuffer(database.db_id, tuple(theirs))
             self._routing.tell(lmaster, Control.VACUUM_FETCH, buffer.pack())
         if not todo.try_delete:
             return OK
@@ -243,7 +241,7 @@ class Vacuum:
         for pnn in sorted(state.sharing()):
             if pnn == state.pnn or not candidates:
                 continue
-            records = tuple(doomed.rec_data() for doomed in candidates.values())
+            records = tuple(candidates.values())
             reply = await self._routing.call(
                 pnn, Control.TRY_DELETE_RECORDS, RecBuffer(database.db_id, records).pack()
             )
@@ -256,7 +254,7 @@ class Vacuum:
             for record in kept:
                 candidates.pop(record.key, None)
         for doomed in candidates.values():
-            if state.lmaster(doomed.key) == state.pnn:
+            if state.records.lmaster_of(doomed.key) == state.pnn:
                 self._delete(database, doomed)
         return OK
 
@@ -271,24 +269,24 @@ class Vacuum:
                 continue
             if stored is None or len(stored) != RecordHeader.SIZE:
                 continue
-            header = RecordHeader.unpack(stored)
-            if header.dmaster != state.pnn or header.rsn != RecordHeader.unpack(packed).rsn:
+            rsn, dmaster, _reserved, flags = HEADER.unpack(stored)
+            if dmaster != state.pnn or rsn != HEADER.unpack(packed)[0]:
                 continue
-            lmaster = state.lmaster(key)
-            doomed = Doomed(key, header)
+            lmaster = state.records.lmaster_of(key)
+            if lmaster < 0:
+                break
             if lmaster != state.pnn:
-                todo.elsewhere.setdefault(lmaster, []).append(doomed)
-            elif header.flags & RecordFlag.RO_FLAGS:
+                todo.elsewhere.setdefault(lmaster, []).append(RecData(state.pnn, key, stored))
+            elif RecordFlag.RO_FLAGS & flags:
                 continue
-            elif header.flags & RecordFlag.MIGRATED_WITH_DATA:
-                todo.try_delete.append(doomed)
+            elif RecordFlag.MIGRATED_WITH_DATA & flags:
+                todo.try_delete.append(RecData(0, key, stored))
             else:
-                todo.delete_now.append(doomed)
+                todo.delete_now.append(RecData(0, key, stored))
         return todo
 
-    def _delete(self, database: Database, doomed: Doomed) -> None:
-        header = doomed.header.pack()
-        if self._state.records.delete_if_unchanged(database.db_id, doomed.key, header):
+    def _delete(self, database: Database, doomed: RecData) -> None:
+        if self._state.records.delete_if_unchanged(database.db_id, doomed.key, doomed.data):
             self._thinned.add(database.db_id)
         else:
             self._state.log(LogLevel.DEBUG, f"{database.name!r}: record {doomed.key!r} changed, kept")
@@ -301,7 +299,7 @@ class Vacuum:
         kept = tuple(
             record
             for record in buffer.records
-            if not self._gives_up(database, record, state.lmaster(record.key))
+            if not self._gives_up(database, record, state.records.lmaster_of(record.key))
         )
         return Reply(data=RecBuffer(buffer.db_id, kept).pack())
 

@@ -12,7 +12,7 @@ from ctdbpy.wire.constants import (
     RecordFlag,
     TdbFlag,
 )
-from ctdbpy.wire.records import RecData, RecordHeader
+from ctdbpy.wire.records import RecData, RecordHeader, jenkins_hash
 
 Latency = tuple[int, float, float, float]
 
@@ -131,6 +131,12 @@ class FakeRecords:
     def schedule_deletion(self, db_id: int, header: bytes, key: bytes) -> None:
         assert len(header) == RecordHeader.SIZE
         self.databases[db_id].deletions[key] = header
+
+    def lmaster_of(self, key: bytes) -> int:
+        return self.lmasters[jenkins_hash(key) % len(self.lmasters)] if self.lmasters else -1
+
+    def count_deletions(self, db_id: int) -> int:
+        return len(self.databases[db_id].deletions)
 
     def take_deletions(self, db_id: int, limit: int) -> list[tuple[bytes, bytes]]:
         queue = self.databases[db_id].deletions

@@ -33,7 +33,7 @@ def with_node() -> tuple[Harness, int]:
 
 def key_of(harness: Harness, lmaster: int, number: int = 0) -> bytes:
     keys = (b"key %d" % n for n in range(1000))
-    return [key for key in keys if harness.node.state.lmaster(key) == lmaster][number]
+    return [key for key in keys if harness.records.lmaster_of(key) == lmaster][number]
 
 
 def start(harness: Harness, db_id: int, full: bool = False) -> tuple[int, list[object]]:
@@ -65,6 +65,16 @@ def test_queued_records_vanish_at_the_next_interval() -> None:
     harness.advance(2)
     assert not harness.records.databases[db_id].records
     assert harness.records.counted[f"vacuum {db_id}"] == 1
+
+
+def test_many_databases_that_are_due_together_are_all_vacuumed_in_each_interval() -> None:
+    harness = Harness()
+    db_ids = [harness.attach(f"db{number}.tdb") for number in range(60)]
+    for _ in range(2):
+        for db_id in db_ids:
+            empty(harness, db_id, b"gone")
+        harness.advance(11)
+        assert not any(harness.records.databases[db_id].records for db_id in db_ids)
 
 
 def test_records_that_changed_or_are_locked_stay() -> None:
