@@ -58,6 +58,7 @@ class LocalRecords(Engine):
         self._reader: Reader | None = None
         self._walks: dict[int, int] = {}
         self.lmasters: tuple[int, ...] = ()
+        self.traverse_timeout_s = 0
 
     def set_map(self, generation: int, lmasters: tuple[int, ...]) -> None:
         """Use this vnnmap from now on."""
@@ -71,6 +72,7 @@ class LocalRecords(Engine):
         self._layout = replace(
             self._layout, hash_size=named["DatabaseHashSize"], max_dead=named["DatabaseMaxDead"]
         )
+        self.traverse_timeout_s = named["TraverseTimeout"]
         self.set_spin(named["SpinUs"])
         for tell in self.on_tunables:
             tell(named)

@@ -60,7 +60,6 @@ class Worker:
         """Read answers again."""
         if self._is_paused:
             self._is_paused = False
-            self._process.resume()
             asyncio.get_running_loop().call_soon(self._take_answers)
 
     def close(self) -> None:
@@ -76,6 +75,8 @@ class Worker:
             while not (self._is_paused or self._process.is_closed):
                 answer = jobs.take_answer(self._received)
                 if answer is None:
+                    # Read more only now. A worker that is paused after each answer would fill the buffer.
+                    self._process.resume()
                     return
                 self._on_answer(self, answer)
         except ProtocolError as error:

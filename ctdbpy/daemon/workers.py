@@ -27,6 +27,7 @@ from ctdbpy.daemon.forks import Forks
 from ctdbpy.daemon.long_waits import LockWait
 from ctdbpy.daemon.poller import BEHIND_BYTES
 from ctdbpy.daemon.records import LocalRecords, Reader
+from ctdbpy.daemon.scan_pace import REST_S, ScanPace
 from ctdbpy.daemon.worker import Worker
 from ctdbpy.errors import HostError, StoreError
 from ctdbpy.store.jobs import (
@@ -114,6 +115,9 @@ class Workers:
         #: that the core has put on hold.
         self._behind: dict[Worker, Reader] = {}
         self._held: set[int] = set()
+        #: The pace of the traverse that a scanner works on, and scanners that rest because of it.
+        self._paces: dict[Worker, ScanPace] = {}
+        self._resting: set[Worker] = set()
         self._fetches: dict[int, asyncio.TimerHandle] = {}
         self._is_stopped = False
 
@@ -160,6 +164,7 @@ class Workers:
                 worker.ask(Request(job_id, _NO_DATABASE, Plain(Kind.STOP)))
                 # Read its answers again: it gets this request only after it has sent them all.
                 self._behind.pop(worker, None)
+                self._paces.pop(worker, None)
                 self._pace(worker)
 
     def hold_job(self, job_id: int, *, held: bool) -> None:
@@ -195,7 +200,7 @@ class Workers:
                 self._pace(worker)
 
     def _pace(self, worker: Worker) -> None:
-        if worker in self._behind or not self._held.isdisjoint(worker.jobs):
+        if worker in self._behind or worker in self._resting or not self._held.isdisjoint(worker.jobs):
             worker.pause()
             if self._scans:
                 # Another scanner may work now.
@@ -270,6 +275,9 @@ class Workers:
                     return
                 self._scanners.append(worker)
             job = self._scans.popleft()
+            if job.kind is JobKind.TRAVERSE:
+                now_s = asyncio.get_running_loop().time()
+                self._paces[worker] = ScanPace(now_s, self._records.calls, self._records.traverse_timeout_s)
             try:
                 self._give(worker, job)
                 self._pace(worker)
@@ -341,6 +349,7 @@ class Workers:
         error, data = "", answer.data
         del worker.jobs[answer.job_id]
         self._held.discard(answer.job_id)
+        self._paces.pop(worker, None)
         if answer.status:
             error, data = data.decode(errors="replace"), b""
         elif job.kind is JobKind.PUSH:
@@ -369,6 +378,15 @@ class Workers:
             self._behind[worker] = reader
             self._pace(worker)
             self._await_drained(reader.client_id, reader.pnn)
+        loop, pace = asyncio.get_running_loop(), self._paces.get(worker)
+        if pace is not None and pace.rests_after_part(loop.time(), self._records.calls):
+            self._resting.add(worker)
+            self._pace(worker)
+            loop.call_later(REST_S, self._end_rest, worker)
+
+    def _end_rest(self, worker: Worker) -> None:
+        self._resting.discard(worker)
+        self._pace(worker)
 
     def _schedule(self, db_id: int, key: bytes) -> None:
         try:
@@ -390,6 +408,7 @@ class Workers:
             if worker in kept:
                 kept.remove(worker)
         self._behind.pop(worker, None)
+        self._paces.pop(worker, None)
         self._held.difference_update(worker.jobs)
         sessions = [(number, db_id) for number, (owner, db_id) in self._sessions.items() if owner is worker]
         for number, _db_id in sessions:

@@ -1,0 +1,22 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""When a traverse makes room for clients."""
+
+from __future__ import annotations
+
+from ctdbpy.daemon.scan_pace import FREE_PARTS, ScanPace
+
+
+def rests(calls_per_s: int) -> list[int]:
+    """The parts after which a traverse rests, at ten parts a second and a time limit of 20 s."""
+    pace = ScanPace(0.0, 500, 20)
+    return [
+        part for part in range(1, 200) if pace.rests_after_part(part / 10, 500 + calls_per_s * part // 10)
+    ]
+
+
+def test_a_traverse_of_a_quiet_node_never_rests() -> None:
+    assert rests(100) == []
+
+
+def test_a_traverse_of_a_busy_node_rests_neither_at_first_nor_near_its_time_limit() -> None:
+    assert rests(50_000) == list(range(FREE_PARTS + 1, 80))
