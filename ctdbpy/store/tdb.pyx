@@ -481,10 +481,6 @@ cdef class Tdb:
         """Count every change from now on."""
         libtdb.tdb_enable_seqnum(self.handle())
 
-    def increment_seqnum_nonblock(self):
-        """Count one change, unless another process is just counting one."""
-        libtdb.tdb_increment_seqnum_nonblock(self.handle())
-
     @property
     def hash_size(self):
         """Number of hash chains."""

@@ -115,7 +115,7 @@ def test_sequence_numbers_count_changes_once_enabled(tdb: Tdb) -> None:
     tdb.enable_seqnum()
     tdb.store(b"key", b"2")
     assert tdb.seqnum == 1
-    tdb.increment_seqnum_nonblock()
+    tdb.delete(b"key")
     assert tdb.seqnum == 2
     assert tdb.flags & store.SEQNUM
 
