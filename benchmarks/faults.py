@@ -291,6 +291,7 @@ def main() -> int:
         metavar="MINUTES",
         help="no faults: busy processors and full load instead",
     )
+    parser.add_argument("--real-time", action="store_true", help="with it: busy real-time programs, too")
     options = parser.parse_args()
     unknown = set(options.faults) - {*FAULTS, *BAD_NODES}
     if unknown:
@@ -298,7 +299,10 @@ def main() -> int:
     print(machine(), flush=True)
     if options.quietly_loaded:
         # Debian's daemons may lose their leader under this load, so they are measured only if asked for.
-        print(loaded.ask(options.only or "ctdbpy", options.quietly_loaded), flush=True)
+        print(
+            loaded.ask(options.only or "ctdbpy", options.quietly_loaded, real_time=options.real_time),
+            flush=True,
+        )
         return 0
     runs = load(options.beside) if options.beside else []
     for flavour in ("debian", "ctdbpy"):

@@ -20,9 +20,18 @@ _CLIENTS = 50
 _KEYS = 100_000
 _SLICE_S = 10.0
 _BURN = "while True: pass"
+# A real-time program of another vendor, one on each processor. It computes for 0.7 s of each second, longer
+# than a node may be silent. The pause keeps the machine usable.
+_BURN_REAL_TIME = """
+import os, time
+os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(10))
+while True:
+    if (part := time.monotonic() % 1) > 0.7:
+        time.sleep(1 - part)
+"""
 
 
-def ask(flavour: str, minutes: float) -> str:
+def ask(flavour: str, minutes: float, *, real_time: bool = False) -> str:
     """Put every kind of load on one flavour's cluster, and report what its nodes took for a fault."""
     with Stage(flavour) as stage, ExitStack() as stack:
         stage.serve_from_cold()
@@ -38,10 +47,11 @@ def ask(flavour: str, minutes: float) -> str:
         for pnn, node in enumerate(writers):
             node.ask("connect", clients=_CLIENTS, keys=_KEYS, size=100, seed=pnn)
         stage.settle()
-        for number in range(_BUSY * (os.cpu_count() or 1)):
+        programs = [_BURN] * _BUSY + [_BURN_REAL_TIME] * real_time
+        for number, program in enumerate(programs * (os.cpu_count() or 1)):
             host = stage.lab.nodes[number % NODES]
             log = stage.lab.path(host, "/var/log/burn.log")
-            stack.callback(stage.lab.spawn(host, [sys.executable, "-c", _BURN], log).close)
+            stack.callback(stage.lab.spawn(host, [sys.executable, "-c", program], log).close)
         began_ns = time.monotonic_ns()
         end_s = time.monotonic() + minutes * 60
         with ThreadPoolExecutor(3 * NODES) as pool:
@@ -60,7 +70,8 @@ def ask(flavour: str, minutes: float) -> str:
             stage.views.now(host)
         took_s = (ended_ns - began_ns) / 1e9
         return (
-            f"{flavour}, {took_s / 60:.1f} minutes with {_BUSY} busy processes a processor, "
+            f"{flavour}, {took_s / 60:.1f} minutes with {_BUSY} busy processes a processor"
+            f"{' and a real-time one' if real_time else ''}, "
             f"{sums[0] / took_s:,.0f} changes/s, {sums[1] / took_s:,.0f} records/s traversed, "
             f"{sums[2]} full vacuum runs over {_KEYS:,} records\n"
             f"  taken for faults: {_faults(stage.views.history())}; "

@@ -15,7 +15,6 @@ import signal
 import socket
 import sys
 from collections.abc import Callable
-from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.fencer.ciphers import BLOCK_BYTES, AesCbc
@@ -23,12 +22,9 @@ from ctdbpy.fencer.devices import NetworkDevice
 from ctdbpy.fencer.hello import receive
 from ctdbpy.fencer.loop import Loop
 from ctdbpy.fencer.memory import reserve
-from ctdbpy.host.realtime import lock_memory, raise_priority, write_back_free
+from ctdbpy.host.realtime import URGENT, lock_memory, raise_priority, write_back_free
 from ctdbpy.net.fence_orders import TO_DAEMON, TO_FENCER, Hello, Note, pack
 from ctdbpy.net.mailbox import MEMORY_BYTES, Mailbox
-
-#: The same priority as the guard, above that of the daemon.
-PRIORITY: Final = 2
 
 
 def main(descriptor: int) -> int:
@@ -51,7 +47,7 @@ def main(descriptor: int) -> int:
     loop = Loop(daemon, orders, answers, devices)
     reserve()
     if hello.realtime:
-        for outcome in (lock_memory(), raise_priority(PRIORITY), write_back_free()):
+        for outcome in (lock_memory(), raise_priority(URGENT), write_back_free()):
             answers.write(pack(Note(outcome.done, outcome.text)))
     loop.run()
     return 0

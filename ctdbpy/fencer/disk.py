@@ -24,7 +24,7 @@ from ctdbpy.errors import HostError
 from ctdbpy.fencer.disk_file import DiskFile
 from ctdbpy.fencer.hello import receive
 from ctdbpy.fencer.memory import reserve
-from ctdbpy.host.realtime import lock_memory, raise_priority, write_back_free
+from ctdbpy.host.realtime import URGENT, lock_memory, raise_priority, write_back_free
 from ctdbpy.net.fence_orders import (
     TO_DAEMON,
     TO_FENCER,
@@ -44,7 +44,6 @@ from ctdbpy.net.fence_orders import (
 )
 from ctdbpy.net.mailbox import MEMORY_BYTES, Mailbox
 
-PRIORITY: Final = 2
 #: After the daemon was killed, other nodes have this long to ask whether this one has given up.
 LINGER_S: Final = 30.0
 _PR_SET_PDEATHSIG: Final = 1
@@ -196,7 +195,7 @@ def main(descriptor: int) -> int:
     heartbeat = Heartbeat(hello, daemon, daemon_fd, lease, orders, answers)
     reserve()
     if hello.realtime:
-        for outcome in (lock_memory(), raise_priority(PRIORITY), write_back_free()):
+        for outcome in (lock_memory(), raise_priority(URGENT), write_back_free()):
             answers.write(pack(Note(outcome.done, outcome.text)))
     heartbeat.run()
     return 0

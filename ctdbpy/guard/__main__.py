@@ -17,13 +17,10 @@ import socket
 import sys
 
 from ctdbpy.guard.loop import Loop, survive_parent
-from ctdbpy.host.realtime import lock_memory, raise_priority, write_back_free
+from ctdbpy.host.realtime import URGENT, lock_memory, raise_priority, write_back_free
 from ctdbpy.host.watchdog import disarm
 from ctdbpy.net import orders
 from ctdbpy.net.heartbeats import Heartbeats
-
-#: Above the daemon's priority, so that heartbeats are sent while the daemon is busy.
-PRIORITY = 2
 
 
 def main(descriptor: int) -> int:
@@ -59,7 +56,7 @@ def main(descriptor: int) -> int:
     gc.freeze()
     gc.disable()
     if hello.realtime:
-        for outcome in (lock_memory(), raise_priority(PRIORITY), write_back_free()):
+        for outcome in (lock_memory(), raise_priority(URGENT), write_back_free()):
             orders.send_words(control, outcome.done, outcome.text)
     loop.run()
     if watchdog_fd >= 0:

@@ -18,6 +18,8 @@ CAP_IPC_LOCK = 14
 PR_SET_IO_FLUSHER = 57
 PRIORITY = 40
 """Above other programs' usual real-time priorities, below the kernel's threads for interrupts (50)."""
+URGENT = PRIORITY + 1
+"""For heartbeats and fences, which must not wait while many addresses move."""
 NICE = -20
 """The nice value that gets the most processor time."""
 
@@ -59,6 +61,8 @@ def raise_priority(priority: int = PRIORITY) -> Outcome:
         os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(priority))
     except OSError as error:
         soft, _hard = resource.getrlimit(resource.RLIMIT_RTPRIO)
+        if 0 < soft < priority:
+            return raise_priority(soft)
         advice = f"RLIMIT_RTPRIO is {soft}; set LimitRTPRIO={priority} in the service or run as root"
         if error.errno == errno.EPERM and soft >= priority:
             advice = "the control group has no real-time budget (cpu.rt_runtime_us) or a sandbox forbids it"
