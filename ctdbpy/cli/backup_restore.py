@@ -18,7 +18,13 @@ from ctdbpy.cli.other_hosts import CHANGE_LIMIT_S, HERE, ask_there
 from ctdbpy.cli.session import Session
 from ctdbpy.client import backups, databases
 from ctdbpy.client.cluster_backups.installing import scratch_in
-from ctdbpy.client.cluster_backups.making import SECRET_DATABASES, DatabasePart, NodePart, write_part
+from ctdbpy.client.cluster_backups.making import (
+    SAMBAS_SECRETS,
+    SECRET_DATABASES,
+    DatabasePart,
+    NodePart,
+    write_part,
+)
 from ctdbpy.client.cluster_backups.opening import Unpacked, unpack_cluster
 from ctdbpy.client.cluster_backups.renewal import Renewal, files_with, read_words, renewal, renewed_part
 from ctdbpy.config.addresses import host_has
@@ -219,11 +225,16 @@ def _left_to_do(found: Unpacked, how: Renewal, parts: Sequence[NodePart], *, has
     names = {each.name for each, _place in found.databases}
     if has_key and "passdb.tdb" in names:
         yield "Samba's local users need their Unix accounts on every node (useradd, or a directory service)"
-    elif not names & SECRET_DATABASES:
+    elif not names & SAMBAS_SECRETS:
         yield (
             "Samba's secrets are not restored: join the domain again (net ads join), or create local "
             "users again (smbpasswd -a)"
             + ("; --secrets restores them" if found.manifest.sealed is not None else "")
+        )
+    if not has_key:
+        yield (
+            "if the cluster had them, make these again: its key (ctdbctl cluster key make, then push), "
+            "password files of fence devices and iSCSI, grants of the API"
         )
     replicated = [each.name for each, _place in found.databases if not each.flags & DbFlag.PERSISTENT]
     if replicated:

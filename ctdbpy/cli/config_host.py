@@ -109,12 +109,14 @@ def _key_problems(paths: Paths) -> list[str]:
 
 
 def _fence_secrets(configuration: Configuration) -> Iterator[str]:
-    """Passwords of fence devices that this host cannot read."""
+    """Passwords of fence devices that this host cannot read, or that look mistyped."""
     devices = (device for _pnn, levels in configuration.fences for level in levels for device in level)
     for device in devices:
         for name, path in device.secrets:
             try:
-                read_secret(Path(path), f"the {name} of a fence device")
+                secret = read_secret(Path(path), f"the {name} of a fence device")
+                if secret != secret.strip():
+                    yield f"the {name} in '{path}' begins or ends with a blank, which counts as a part of it"
             except ConfigError as wrong:
                 yield str(wrong)
 

@@ -17,7 +17,10 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.client.cluster_backups.manifest import FILE_BYTES_MAX, is_foreign
+from ctdbpy.config.cluster_reader import read_what_is_right
 from ctdbpy.config.configuration import load
+from ctdbpy.config.fence_devices import FenceDevice, Kind
+from ctdbpy.config.files import BYTE_ORDER_MARK
 from ctdbpy.config.mounts import mount_of
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.script_options import parse_plain_options
@@ -40,6 +43,10 @@ _SAMBA_PRIVATE: Final = ("private dir", "private directory")
 _MACRO: Final = re.compile(r"%.")
 _GANESHA_INCLUDE: Final = re.compile(r"^[ \t]*%include[ \t]+\"?([^\s\";]+)", re.MULTILINE)
 _PASSWORD_FILE: Final = re.compile(r"password file[\"']?[ \t]*:[ \t]*[\"']?([^\"'\s,}#]+)")
+#: Options of fence agents that name a file with a key or a password.
+_AGENT_SECRETS: Final = frozenset(
+    {"identity_file", "passwd_script", "password_script", "snmp_priv_passwd_script"}
+)
 _READS: Final = 5
 #: Maximum for all files of one host. More cannot be configuration, and a backup holds many nodes.
 _ALL_BYTES_MAX: Final = 128 << 20
@@ -77,6 +84,12 @@ def belongings(
     for pattern in (f"{paths.cluster_key}*", f"{paths.cluster_key.with_name('.cluster.key')}*"):
         # Drafts and copies that editors keep have the same secrets.
         gathered.files(pattern, is_secret=True)
+    gathered.tree(str(paths.cluster.with_name("secrets")), is_secret=True)
+    for device in _fence_devices(gathered.text(str(paths.cluster))):
+        for _name, path in (*device.secrets, *(each for each in device.options if each[0] in _AGENT_SECRETS)):
+            gathered.file(path, is_secret=True)
+        if device.kind in (Kind.COMMAND, Kind.AGENT):
+            given.append(("fence device", device.target))
     gathered.samba()
     for tree in dict.fromkeys((str(paths.etc), str(paths.cluster.parent))):
         gathered.tree(tree)
@@ -117,6 +130,15 @@ def _options(paths: Paths, root: Path, missing: list[str]) -> Iterator[tuple[str
         except OSError:
             continue
         yield from ((name, value) for _line, name, value in parse_plain_options(text, str(paths.etc)))
+
+
+def _fence_devices(text: str) -> list[FenceDevice]:
+    """The fence devices of all nodes in a cluster file, even if it has mistakes elsewhere."""
+    try:
+        nodes = read_what_is_right(text.removeprefix(BYTE_ORDER_MARK), "")[0].nodes
+    except ConfigError:
+        return []  # `_options` reports it.
+    return [device for node in nodes for level in node.fences for device in level]
 
 
 def _settings(settings: Settings) -> Iterator[tuple[str, str]]:
@@ -199,10 +221,12 @@ class _Gathering:
         path = os.path.normpath(path)
         if path in self.found or path in self._hidden or is_foreign(path) or not path.startswith("/"):
             return
+        place = self._place(path)
         if is_secret and not self._secrets:
             self._hidden.add(path)
+            if os.path.islink(place):
+                self.file(os.path.join(os.path.dirname(path), os.readlink(place)), is_secret=True)
             return
-        place = self._place(path)
         try:
             about = os.lstat(place)
             if stat.S_ISLNK(about.st_mode):

@@ -26,7 +26,9 @@ from ctdbpy.wire.constants import DbFlag
 
 SEALED: Final = "secrets.tar.gz.gpg"
 #: Samba's secrets in cluster databases: the machine account's password, and those of local users.
-SECRET_DATABASES: Final = frozenset({"secrets.tdb", "passdb.tdb"})
+SAMBAS_SECRETS: Final = frozenset({"secrets.tdb", "passdb.tdb"})
+#: The API's database has the private key of its authority.
+SECRET_DATABASES: Final = SAMBAS_SECRETS | {"ctdbpy_api.tdb"}
 
 _PREFIX: Final = "cluster-"
 _SUFFIX: Final = ".tar.gz"

@@ -67,6 +67,24 @@ def test_all_files_that_the_configuration_names_are_included(tmp_path: Path) -> 
     ]
 
 
+def test_what_switches_hosts_off_is_secret(tmp_path: Path) -> None:
+    cluster = """
+nodes:
+- number: 0
+  address: 10.0.0.1
+  fence:
+  - {ipmi: 10.0.9.1, username: fencer, password file: /etc/ctdbpy/link}
+  - {agent: fence_virsh, options: {identity_file: /etc/ctdbpy/fence.key}, secrets: {password: /srv/virsh}}
+  - {command: /srv/switch-off}
+"""
+    plain = {"/etc/ctdbpy/cluster.yaml": cluster, "/srv/switch-off": ""}
+    secret = {"/etc/ctdbpy/ipmi", "/etc/ctdbpy/fence.key", "/srv/virsh", "/etc/ctdbpy/secrets/spare"}
+    host(tmp_path, plain | dict.fromkeys(secret, "hush"))
+    (tmp_path / "etc/ctdbpy/link").symlink_to("ipmi")
+    assert found(tmp_path).keys() == plain.keys()
+    assert {path for path, each in found(tmp_path, secrets=True).items() if each.is_secret} == secret
+
+
 def test_event_scripts_are_enabled_as_they_were(tmp_path: Path) -> None:
     legacy = (
         host(tmp_path, {"/etc/ctdb/events/legacy/77.ours.script": "#!/bin/sh\n"}) / "etc/ctdb/events/legacy"
