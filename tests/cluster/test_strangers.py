@@ -32,7 +32,8 @@ class Site:
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        self.cluster = Cluster(lab, "ctdbpy", members=3, secure=True)
+        # Without priority, a busy machine can make a node seem dead, and its latest changes go with it.
+        self.cluster = Cluster(lab, "ctdbpy", members=3, secure=True, priority=True)
         self.cluster.configure()
         self.outsider = lab.nodes[3]
         lab.path(self.outsider, KEY_FILE).unlink()
@@ -52,7 +53,9 @@ class Site:
     def stop_clients(self) -> None:
         """End the clients, and check that no change was lost."""
         self.run.kill()
-        assert list(problems(self.run.changes(), self.run.finals())) == []
+        assert list(problems(self.run.changes(), self.run.finals())) == [], self.cluster.log_end(
+            "n0", lines=200
+        )
 
     def generation(self) -> str:
         """The first node's generation. Each recovery makes a new one."""
