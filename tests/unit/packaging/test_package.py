@@ -46,6 +46,7 @@ def test_it_replaces_the_other_daemons_package(package: Path) -> None:
     assert (control["Conflicts"], control["Replaces"], control["Provides"]) == ("ctdb", "ctdb", "ctdb")
     alias = package / "usr/lib/systemd/system/ctdb.service"
     assert os.readlink(alias) == "ctdbpyd.service"
+    assert "Alias=" not in alias.read_text(), "a second 'systemctl enable ctdb' would fail"
 
 
 def test_it_depends_on_the_libraries_that_the_project_needs(package: Path) -> None:
