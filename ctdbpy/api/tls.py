@@ -196,8 +196,8 @@ class _Tls:
 
     @property
     def protocol(self) -> bytes:
-        """The protocol that both sides have chosen."""
-        return self._tls.get_alpn_proto_negotiated()
+        """The protocol that both sides have chosen. A client that names none wants the page."""
+        return self._tls.get_alpn_proto_negotiated() or b"http/1.1"
 
     def visitor(self, address: str) -> Visitor:
         """What the client has shown."""

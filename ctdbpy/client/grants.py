@@ -141,6 +141,18 @@ def mark_of(token: str) -> str:
 
 # -- certificates -------------------------------------------------------------------------------------
 
+_SIGNS_CERTIFICATES: Final = x509.KeyUsage(
+    digital_signature=False,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    key_cert_sign=True,
+    crl_sign=False,
+    encipher_only=False,
+    decipher_only=False,
+)
+
 
 def _new_authority() -> Authority:
     key = ec.generate_private_key(ec.SECP256R1())
@@ -155,6 +167,9 @@ def _new_authority() -> Authority:
         .not_valid_before(now - _EARLIER)
         .not_valid_after(now + timedelta(days=_AUTHORITY_DAYS))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        # Strict clients, such as Python 3.13, refuse certificates without key usage and key identifiers.
+        .add_extension(_SIGNS_CERTIFICATES, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256())
     )
     return Authority(_pem(made), _pem_key(key))
@@ -173,6 +188,9 @@ def sign(signer: Authority, name: str, ends: datetime, *, for_server: bool = Fal
     builder = (
         x509.CertificateBuilder()
         .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]))
+        .add_extension(
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()), critical=False
+        )
         .issuer_name(issuer.subject)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
