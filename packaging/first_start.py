@@ -29,6 +29,8 @@ NETWORKS = {"eth0": "10.0.0", "eth1": "192.0.2"}
 CLIENT = "192.0.2.100/24"
 PASSWORD = "secret"
 LIMIT_S = 600.0
+#: Downloading and installing a Debian takes long on a slow line or a busy machine.
+INSTALL_S = 1800.0
 #: What the programs ask, and what a reader of the section answers.
 ANSWERS = {
     "continue connecting": "yes",
@@ -64,7 +66,7 @@ def blocks() -> list[str]:
 
 
 def run(argv: Sequence[str], **options: object) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(argv, text=True, capture_output=True, timeout=LIMIT_S, check=False, **options)  # type: ignore[call-overload,no-any-return]
+    return subprocess.run(argv, text=True, capture_output=True, timeout=INSTALL_S, check=False, **options)  # type: ignore[call-overload,no-any-return]
 
 
 def must(argv: Sequence[str]) -> str:
