@@ -38,6 +38,7 @@ from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
 from ctdbpy.host.unix_socket import ListeningSocket
+from ctdbpy.store.tdb import robust_mutexes_supported
 
 log = logging.getLogger("ctdbpy.api")
 
@@ -156,6 +157,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     paths = Paths.from_environment(os.environ)
     # This process starts others only to run programs, so gRPC need not prepare for a fork.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+    # libtdb forks once, to try its mutexes. Debian's gRPC 1.51 can hang in a fork once it has threads.
+    robust_mutexes_supported()
     _begin_logs(Path(given.audit_log) if given.audit_log else None)
     try:
         asyncio.run(_serve(given, str(given.socket or paths.socket), paths.run))
