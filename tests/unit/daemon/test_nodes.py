@@ -24,6 +24,7 @@ from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
+from ctdbpy.wire.structures import PushRecord
 from tests.unit.daemon.conftest import (
     LIMIT_S,
     Cluster,
@@ -236,6 +237,26 @@ def test_twenty_databases_are_recovered_at_the_same_time(make: Cluster) -> None:
     # One after the other, they would take minutes, because each would wait for the control timeout. The exact
     # speed is in docs/performance.md: the machine that runs these tests is busy.
     assert min(taken) < 20
+
+
+def test_a_pushed_copy_that_arrives_late_does_not_replace_a_newer_one(pair: list[Daemon]) -> None:
+    first, second = pair
+    with first.connect() as owner, second.connect() as other:
+        owner.attach("handles.tdb")
+        db_id, path, flags = other.attach("handles.tdb")
+        with Tdb.open(path, flags=flags, open_flags=os.O_RDWR) as copies:
+
+            def push(rsn: int, value: bytes) -> bytes | None:
+                generation = owner.ask(Control.GETVNNMAP).generation
+                header = RecordHeader(rsn, first.pnn)
+                pushed = PushRecord(generation=generation, db_id=db_id, header=header, key=b"k", value=value)
+                owner.ask(Control.PUSH_RECORD, pushed, destnode=second.pnn)
+                stored = copies.fetch(b"k")
+                return stored and stored[RecordHeader.SIZE :]
+
+            # A copy is dropped if a recovery has just begun a new generation.
+            wait_until(lambda: push(12, b"new") == b"new", "the newer copy is stored")
+            assert push(10, b"old") == b"new"
 
 
 def test_after_a_transaction_all_records_pushed_before_it_are_on_every_node(
