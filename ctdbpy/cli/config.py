@@ -20,6 +20,7 @@ from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import facts_of, facts_text
 from ctdbpy.config.importing import export_file, import_nodes
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.secrets import has_secrets
 from ctdbpy.errors import ConfigError
 
 _ETC = click.Path(exists=True, file_okay=False, path_type=Path)
@@ -110,7 +111,9 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
     text = cluster_text(imported.file)
     if output is not None:
         try:
-            with output.open("x", encoding="utf-8") as stream:
+            mode = 0o640 if has_secrets(imported.file) else 0o666
+            fd = os.open(output, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+            with os.fdopen(fd, "w", encoding="utf-8") as stream:
                 stream.write(text)
         except OSError as error:
             raise ConfigError(f"cannot write '{output}': {error.strerror}") from error

@@ -27,6 +27,7 @@ from ctdbpy.config.cluster_file import ClusterFile
 from ctdbpy.config.cluster_reader import read_cluster
 from ctdbpy.config.files import decode_text
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.secrets import has_secrets
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest
 
@@ -139,8 +140,10 @@ def _bring(via: str, pnn: int, wanted: ClusterFile, text: str, paths: Paths) -> 
     node = wanted.node(pnn)
     assert node is not None, "only nodes of the file are absent"
     path, directory = shlex.quote(str(paths.cluster)), shlex.quote(str(paths.cluster.parent))
+    mode = "640" if has_secrets(wanted) else "644"
     script = (
-        f"umask 022 && mkdir -p {directory} && cat >{path}.new && sync {path}.new"
+        f"umask 022 && mkdir -p {directory} && umask 077 && cat >{path}.new"
+        f" && chmod {mode} {path}.new && sync {path}.new"
         f" && mv {path}.new {path} && sync {directory}"
     )
     try:

@@ -7,22 +7,28 @@ import re
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.config.cluster_file import ClusterFile
 from ctdbpy.config.configuration import Configuration
 
 _OTHERS: Final = 0o007
 _NAME: Final = re.compile(r"PASS|PWD|SECRET|TOKEN|CRED|KEY|COMMUNITY", re.I)
 
 
-def has_secrets(configuration: Configuration) -> bool:
-    """True for a fence command with arguments, and for a variable whose name looks like a secret's."""
-    command = configuration.settings.fence_command or ""
-    options = configuration.script_options or ()
-    return len(command.split()) > 1 or any(_NAME.search(option.name) for option in options)
+def has_secrets(file: ClusterFile) -> bool:
+    """True for a fence command with arguments, and for a variable or lock option named like a secret.
+
+    Each host has the whole file, so the commands of all nodes count.
+    """
+    settings = (*file.settings, *(each for node in file.nodes for each in node.settings))
+    commands = [each.text for each in settings if each.option == "fence command"]
+    names = [option.name for option in file.services] + file.lock.split()[1:]
+    return any(len(command.split()) > 1 for command in commands) or any(map(_NAME.search, names))
 
 
 def file_mode(configuration: Configuration, mode: int) -> int:
     """The mode for a cluster file: `mode`, but not readable for others if it has secrets."""
-    return mode & ~_OTHERS if has_secrets(configuration) else mode
+    file = configuration.cluster
+    return mode & ~_OTHERS if file is not None and has_secrets(file) else mode
 
 
 def open_to_all(configuration: Configuration, path: Path) -> str:
@@ -31,6 +37,6 @@ def open_to_all(configuration: Configuration, path: Path) -> str:
         is_open = bool(path.stat().st_mode & _OTHERS)
     except OSError:
         return ""
-    if not (is_open and has_secrets(configuration)):
+    if not (is_open and configuration.cluster is not None and has_secrets(configuration.cluster)):
         return ""
     return f"every user of this host can read '{path}', which may contain a password: run chmod 640 on it"

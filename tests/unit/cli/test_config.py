@@ -410,7 +410,7 @@ def test_of_two_simultaneous_applies_one_is_refused(make: Cluster, config: Confi
 def test_a_node_without_a_daemon_is_reached_another_way(make: Cluster, config: Config) -> None:
     daemons = make(2)
     first, second = daemons
-    give_cluster_file(first, addresses_of(first), "quorum: none\n")
+    give_cluster_file(first, addresses_of(first), "quorum: none\nservices: {all: {SITE_PASSWORD: x}}\n")
     first.start()
     assert (refused := config(first, "apply", "--yes")).returncode == 1
     assert "no daemon answers on node 1; start it, reach the host with --via" in refused.stderr
@@ -425,6 +425,7 @@ def test_a_node_without_a_daemon_is_reached_another_way(make: Cluster, config: C
     done = config(first, "apply", "--yes", "--via", via)
     assert done.returncode == 0, done.stderr
     assert (second.base / "cluster.yaml").read_text() == (first.base / "cluster.yaml").read_text()
+    assert (second.base / "cluster.yaml").stat().st_mode & 0o777 == 0o640, "it has a password"
     failed = config(first, "apply", "--yes", "--via", "false")
     assert (failed.returncode, "cannot copy the file there with 'false'" in failed.stderr) == (1, True)
 

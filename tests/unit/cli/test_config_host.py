@@ -21,6 +21,15 @@ def test_programs_get_the_configuration_as_a_tree(run: Run, make: Cluster) -> No
     assert file["nodes"] == [{"number": 0, "address": (daemon.base / "nodes").read_text().strip()}]
 
 
+def test_an_imported_file_with_a_password_is_not_readable_for_all(run: Run, make: Cluster) -> None:
+    (daemon,) = make()
+    (daemon.base / "script.options").write_text("SITE_PASSWORD=x\n")
+    output = daemon.base / "imported.yaml"
+    run("config", "import", "-o", str(output), CTDB_BASE=str(daemon.base), CTDB_TEST_MODE="1")
+    assert "SITE_PASSWORD" in output.read_text()
+    assert not output.stat().st_mode & 0o007
+
+
 def test_damaged_copies_that_the_daemon_has_kept_are_named(run: Run, make: Cluster) -> None:
     (daemon,) = make()
     where = {"CTDB_BASE": str(daemon.base), "CTDB_TEST_MODE": "1"}

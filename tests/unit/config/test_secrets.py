@@ -19,6 +19,8 @@ NODES = "nodes: [{number: 0, address: 10.0.0.1}]\n"
     [
         ("", 0o644),
         ("quorum: none\nservices: {all: {CTDB_SAMBA_CHECK_PORTS: '445'}}\n", 0o644),
+        ("cluster lock: '!/bin/true pool object'\n", 0o644),
+        ("cluster lock: '!/bin/true --token x'\n", 0o640),
         ("services: {all: {SITE_PASSWORD: x}}\n", 0o640),
         ("settings: {cluster: {fence command: /bin/true -p x}}\nquorum: majority\n", 0o640),
     ],
