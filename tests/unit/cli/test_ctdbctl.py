@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import re
+import signal
 import socket
 import threading
 from pathlib import Path
@@ -188,6 +189,23 @@ def test_status_begins_with_a_verdict_and_its_exit_code_is_for_monitoring(
     assert (finding["level"], finding["node"]) == ("WARNING", 1)
     silent = run("status", "--check", socket=tmp_path / "nothing")
     assert (silent.returncode, silent.stdout.startswith("ERROR: cannot connect")) == (2, True)
+
+
+def test_the_last_node_of_three_says_how_many_are_needed(run: Run, make: Cluster) -> None:
+    last, *others = daemons = make(3)
+    for daemon in daemons:
+        daemon.spawn()
+    for daemon in daemons:
+        daemon.wait_log("own flags UNHEALTHY -> OK")
+    for daemon in others:
+        daemon.end(signal.SIGKILL)
+    cause, repair = "1 of 3 nodes is up, 2 are needed", "repair: start ctdbpyd on nodes 1, 2"
+
+    def is_explained() -> bool:
+        said = run("why", socket=last.socket).stdout
+        return said.startswith("ERROR: no node serves") and cause in said and repair in said
+
+    wait_until(is_explained, "why names the missing majority")
 
 
 def test_a_script_is_started_before_it_is_enabled(run: Run, make: Cluster) -> None:
