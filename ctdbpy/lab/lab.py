@@ -25,6 +25,8 @@ from ctdbpy.lab.places import Place
 
 _BUILD_LIMIT_S = 60.0
 _DEED_LIMIT_S = 40.0
+DAEMON_LOG = "/var/log/ctdb/log.ctdb"
+_NOTED_LINES = 40
 _END_LIMIT_S = 20.0
 _MESSAGE_BYTES_MAX = 1 << 17
 _HOST_ENVIRONMENT = {
@@ -139,6 +141,12 @@ class Lab:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if isinstance(error, Exception) and self._place is not None:
+            # The logs go down with the lab, and a rare failure cannot be explained without them.
+            for host in self.nodes:
+                with contextlib.suppress(OSError):
+                    lines = self.path(host, DAEMON_LOG).read_text("utf-8", "replace").splitlines()
+                    error.add_note("\n".join([f"The log of '{host}' ends:", *lines[-_NOTED_LINES:]]))
         self.down()
 
     # --- life -------------------------------------------------------------------------------------

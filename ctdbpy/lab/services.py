@@ -16,13 +16,12 @@ from pathlib import Path
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import power
-from ctdbpy.lab.lab import HostProcess, Lab
+from ctdbpy.lab.lab import DAEMON_LOG, HostProcess, Lab
 from ctdbpy.lab.waiting import wait_until
 
 FLAVOURS = ("debian", "ctdbpy")
 
 _PID_FILE = "/run/ctdb/ctdbd.pid"
-_LOG = "/var/log/ctdb/log.ctdb"
 _START_LIMIT_S = 180.0
 _STOP_LIMIT_S = 20.0
 _TOOL_LIMIT_S = 120.0
@@ -218,7 +217,7 @@ class Cluster:
 
     def log(self, host: str) -> Path:
         """The daemon's log file."""
-        return self.lab.path(host, _LOG)
+        return self.lab.path(host, DAEMON_LOG)
 
     def log_end(self, host: str, lines: int = 20) -> str:
         """Return the last lines that the daemon has written."""
@@ -263,7 +262,7 @@ class Cluster:
         if self._secure:
             cluster += "link security = require\n"
         return (
-            f"[logging]\nlocation = file:{_LOG}\nlog level = {self._log_level}\n"
+            f"[logging]\nlocation = file:{DAEMON_LOG}\nlog level = {self._log_level}\n"
             + (f"[cluster]\n{cluster}" if cluster else "")
             + ("" if self._priority else "[legacy]\nrealtime scheduling = false\n")
         )
