@@ -171,8 +171,7 @@ def rotate(session: Session, now: bool, via: str | None) -> int:
         if len(keys) == 1:
             keys = (*keys, _made(keys))
             _write(path, keys)
-        missing = [node for node in nodes if not node.knows_keys]
-        wanted = _rotate(found, path, max(_ids(keys)), [] if now else missing, via)
+        wanted, missing = _rotate(found, path, max(_ids(keys)), via, now=now)
         if now:
             _renew_links(found)
     if missing and now:
@@ -182,6 +181,14 @@ def rotate(session: Session, now: bool, via: str | None) -> int:
             key=wanted,
             missing=_numbers_of(missing),
         )
+    elif missing and _present(path)[0].id == wanted:
+        session.done(
+            f"key {wanted} is in use, but {_absent(missing)}. The old key is accepted until it is back, or "
+            "until this command runs with --now",
+            key=wanted,
+            missing=_numbers_of(missing),
+        )
+        return 1
     elif missing:
         session.done(
             f"{_absent(missing)}, so key {wanted} is not in use yet. The other nodes have it. They use it as "
@@ -195,20 +202,26 @@ def rotate(session: Session, now: bool, via: str | None) -> int:
     return 0
 
 
-def _rotate(found: Cluster, path: Path, wanted: str, missing: Collection[NodeKeys], via: str | None) -> str:
+def _rotate(
+    found: Cluster, path: Path, wanted: str, via: str | None, *, now: bool
+) -> tuple[str, list[NodeKeys]]:
     """Wait until all nodes use the new key alone; if some are missing, until the others have it.
 
     The leader takes the steps. Without it, as with `--now`, this function does. Returns the id of the new
-    key. That is a later one than `wanted` if another node has begun a rotation at the same time.
+    key, and the missing nodes. The key is a later one than `wanted` if another node has begun a rotation at
+    the same time.
 
     Raises ClientError.
     """
     stuck_since_s = time.monotonic()
     seen: object = None
 
-    def look() -> str | None:
+    def look() -> tuple[str, list[NodeKeys]] | None:
         nonlocal stuck_since_s, seen
-        nodes = [node for node in keys_of(found.connection) if node.knows_keys]
+        # A node may be lost at any step. If the others dropped the old key then, it could not return.
+        every = keys_of(found.connection)
+        nodes = [node for node in every if node.knows_keys]
+        missing = [node for node in every if not node.knows_keys]
         keys = read_keys(path)
         ids = _ids(keys)
         state = (ids, [node.ids for node in nodes])
@@ -216,8 +229,10 @@ def _rotate(found: Cluster, path: Path, wanted: str, missing: Collection[NodeKey
             stuck_since_s, seen = time.monotonic(), state
         lacking = [node for node in nodes if node.ids != ids]
         if not lacking:
-            if missing or (len(ids) == 1 and ids[0] >= wanted):
-                return max(ids)
+            if len(ids) == 1 and ids[0] >= wanted:
+                return ids[0], missing if now else []
+            if missing and not now:
+                return max(ids), missing
             following = next_ids(ids)
             if time.monotonic() - stuck_since_s > _FOLLOWS_S / 2:
                 _write(path, tuple(each for name in following for each in keys if each.id == name))

@@ -18,7 +18,10 @@ from ctdbpy.net.tls import HandshakeError, TlsConnection
 #: First bytes of a TLS connection. A packet of a node begins with its length, which is a multiple of 8.
 HELLO: Final = b"\x16\x03"
 HANDSHAKE_S: Final = 1.0
-SPEAKS_PLAINLY: Final = "it speaks plainly: it has no cluster key, or runs an older release or Samba's ctdbd"
+SPEAKS_PLAINLY: Final = (
+    "it speaks plainly or not at all: it has no cluster key, runs an older release or Samba's ctdbd, "
+    "or its daemon hangs or is ending"
+)
 
 #: Sent by a node that will continue one direction of a link on this connection.
 _READY: Final = b"\x01"

@@ -167,16 +167,18 @@ def test_keys_are_replaced_a_hundred_times_under_load_and_disturbances(keyed: Ke
     rotate_under_load(keyed, 100, "many.tdb")
 
 
-@pytest.mark.long
-@pytest.mark.timeout(1800)
-def test_a_daemon_that_dies_during_a_rotation_gets_the_key_when_it_is_back(keyed: Keyed) -> None:
+@pytest.mark.parametrize("times", [1, pytest.param(20, marks=[pytest.mark.long, pytest.mark.timeout(1800)])])
+def test_a_daemon_that_dies_during_a_rotation_gets_the_key_when_it_is_back(keyed: Keyed, times: int) -> None:
     wait_until("everything is protected", keyed.all_protected, timeout_s=30)
     *others, victim = keyed.lab.nodes
-    run = Run(keyed.cluster, "dying.tdb", keys=20)
+    run = Run(keyed.cluster, f"dying{times}.tdb", keys=20)
     for host in others:
         run.start(host, 100_000_000)
+    for host in others:
+        # A node that dies twenty times in a row would have to wait five minutes for each return.
+        keyed.cluster.tool(host, "setvar", "RecoveryBanPeriod", "2")
     chance = random.Random(9)
-    for number in range(20):
+    for number in range(times):
         run.wait_for_changes(100)
         old = keyed.status()[0]["uses"]
         argv = [sys.executable, "-m", "ctdbpy.cli", "cluster", "key", "rotate", "--yes", "--via", "false"]
@@ -186,7 +188,7 @@ def test_a_daemon_that_dies_during_a_rotation_gets_the_key_when_it_is_back(keyed
         before = path.stat().st_ino
         wait_until("the rotation has begun", lambda: path.stat().st_ino != before, timeout_s=30)  # noqa: B023
         # The first steps take about 0.2 s, the others a few milliseconds each.
-        time.sleep(chance.uniform(0.0, 0.3))
+        time.sleep(chance.uniform(0.0, 0.3) if number else 0.0)
         keyed.cluster.kill(victim)
         assert rotation.wait(timeout_s=130) in (0, 1), log.read_text()
         keyed.cluster.start(victim)
