@@ -76,7 +76,8 @@ class Callers:
 
     async def identify(self, peer: str, metadata: Mapping[str, object]) -> Caller:
         """The caller behind a connection. Raises NoEntry, or ClientError if the grants cannot be read."""
-        if not peer.startswith("unix-abstract:"):
+        # Only a socket without a name is local. If gRPC spells peers in a new way, nobody gets in.
+        if peer == "unix:":
             return ROOT
         visitor = self.visitors.get(peer.removeprefix("unix-abstract:"))
         if visitor is None:

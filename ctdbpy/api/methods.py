@@ -16,11 +16,10 @@ from ctdbpy.api.callers import Caller, Callers, need
 from ctdbpy.api.changes.streams import Streams
 from ctdbpy.api.once import Once
 from ctdbpy.api.operations import Operations
-from ctdbpy.api.problems import Incomplete, fail
-from ctdbpy.client.aio import Connection
+from ctdbpy.api.problems import fail
+from ctdbpy.api.traverse import traverse
 from ctdbpy.client.commands.answers import Answer
 from ctdbpy.client.commands.table import COMMANDS, Command, Role, is_change, method_name
-from ctdbpy.client.databases import Unknown
 from ctdbpy.client.grants import DATABASE
 from ctdbpy.client.remote.messages import (
     PACKAGE,
@@ -28,24 +27,18 @@ from ctdbpy.client.remote.messages import (
     facts_of,
     message_class,
     message_of,
-    new_message,
     request_class,
 )
 from ctdbpy.client.remote.targets import POSITION
 from ctdbpy.errors import ClientError, CtdbpyError
-from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
 log = logging.getLogger("ctdbpy.api")
 audit = logging.getLogger("ctdbpy.api.audit")
 
-#: A message of a traverse is sent when it has this many records, or this many bytes.
-_BATCH: Final = 500
-_BATCH_BYTES: Final = 1 << 20
 _SHOWN_MAX: Final = 200
 _REASON_MAX: Final = 500
-_OUT: Final = NodeFlag.DISCONNECTED | NodeFlag.BANNED | NodeFlag.STOPPED
+
 
 Handler = Callable[[Any, Any], Awaitable[bytes]]
 
@@ -109,6 +102,10 @@ class Methods:
 
     async def _caller(self, context: Any, role: Role, what: str) -> Caller:
         caller = await self._callers.identify(context.peer(), dict(context.invocation_metadata() or ()))
+        if caller.role < role:
+            audit.info(
+                "%s (%s) at %s: %s: refused", caller.name, caller.role.name.lower(), caller.address, what
+            )
         need(caller, role, what)
         return caller
 
@@ -163,29 +160,16 @@ class Methods:
         except (CtdbpyError, ValueError) as error:
             await fail(context, error)
 
-    async def _traverse(self, request: Any, context: Any) -> AsyncIterator[bytes]:
+    async def _traverse(self, request: Any, context: Any) -> None:
         try:
             caller = await self._caller(context, Role.ADMINISTER, "Databases.Traverse")
             _keep_out({"database": request.database})
-            audit.info("%s at %s: Databases.Traverse '%s'", caller.name, caller.address, request.database)
-            batch, size = new_message("Records"), 0
-            async with await Connection.open(self._socket) as daemon:
-                db_id = await _database_id(daemon, request.database)
-                before = await _circumstances(daemon)
-                async for record in daemon.traverse(db_id):
-                    if record.value:
-                        batch.records.add(key=record.key, value=record.value)
-                        size += len(record.key) + len(record.value)
-                    if len(batch.records) >= _BATCH or size >= _BATCH_BYTES:
-                        yield batch.SerializeToString()
-                        batch, size = new_message("Records"), 0
-                if batch.records:
-                    yield batch.SerializeToString()
-                # The daemon ends a traverse in the same way if a node with records is lost.
-                if await _circumstances(daemon) != before:
-                    raise Incomplete(
-                        f"cannot tell all records of '{request.database}': the cluster has changed meanwhile"
-                    )
+            audit.info("%s at %s: Databases.Traverse %.200r", caller.name, caller.address, request.database)
+            walk = traverse(self._socket, request.database, with_headers=request.with_headers)
+            async with aclosing(walk) as parts:
+                async for part in parts:
+                    await context.write(part)
+                    await self._caller(context, Role.ADMINISTER, "Databases.Traverse")
         except CtdbpyError as error:
             await fail(context, error)
 
@@ -194,23 +178,6 @@ def _stream(method: Any, request: str) -> grpc.RpcMethodHandler[Any, Any]:
     return grpc.unary_stream_rpc_method_handler(
         method, request_deserializer=message_class(request).FromString
     )
-
-
-async def _database_id(daemon: Connection, name: str) -> int:
-    """The id of a database of this node. Raises Unknown."""
-    for each in (await daemon.ask(Control.GET_DBMAP)).entries:
-        if name in (f"0x{each.db_id:08x}", await daemon.ask(Control.GET_DBNAME, each.db_id)):
-            return int(each.db_id)
-    raise Unknown(f"cannot find database '{name}': no such database is attached on this node")
-
-
-async def _circumstances(daemon: Connection) -> object:
-    """A traverse is complete if these are the same before and after it."""
-    nodemap = await daemon.ask(Control.GET_NODEMAP)
-    vnnmap = await daemon.ask(Control.GETVNNMAP)
-    counted = await daemon.ask(Control.STATISTICS)
-    members = [node.pnn for node in nodemap.nodes if not node.flags & _OUT]
-    return members, vnnmap.generation, counted.timeouts.traverse
 
 
 def _keep_out(facts: Mapping[str, Any]) -> None:
@@ -225,8 +192,13 @@ def _keep_out(facts: Mapping[str, Any]) -> None:
 
 
 def _told(facts: Mapping[str, Any]) -> str:
-    """The arguments for the log. Records are not shown."""
-    words = (f"{name}={value!r}" for name, value in facts.items() if name not in ("records", "value"))
+    """The arguments for the log, without records and cluster files: both may hold passwords."""
+    hidden = ("records", "expected", "text")
+    words = (
+        f"{name}={value!r}"
+        for name, value in facts.items()
+        if name not in hidden and not isinstance(value, bytes)
+    )
     return " ".join(words)[:_SHOWN_MAX]
 
 

@@ -11,6 +11,7 @@ from ctdbpy.api.callers import NoEntry, RoleTooLow
 from ctdbpy.api.history import EventsLost
 from ctdbpy.api.once import IdUsed, Unsure
 from ctdbpy.api.operations import Busy
+from ctdbpy.client.commands.databases import Conflict
 from ctdbpy.client.connection import NoDaemon, Refused, TimeUp
 from ctdbpy.client.databases import Unknown
 from ctdbpy.client.remote.messages import new_message
@@ -32,6 +33,7 @@ _ROWS: Final[tuple[tuple[type[Exception], grpc.StatusCode, str, str], ...]] = (
     (IdUsed, Code.ALREADY_EXISTS, "request_id_used", "use a new id for each request"),
     (Unsure, Code.ABORTED, "unsure", "look at the cluster first"),
     (Incomplete, Code.ABORTED, "incomplete", "ask again"),
+    (Conflict, Code.ABORTED, "conflict", "read the records again"),
     (Busy, Code.RESOURCE_EXHAUSTED, "busy", "try again later"),
     (NoDaemon, Code.UNAVAILABLE, "no_daemon", "start ctdbpyd on this node, or ask another one"),
     (TimeUp, Code.DEADLINE_EXCEEDED, "time_up", "see 'ctdbctl why', and ask again"),

@@ -26,9 +26,10 @@ from ctdbpy.api.callers import Callers
 from ctdbpy.api.methods import Methods
 from ctdbpy.api.operations import Operations
 from ctdbpy.api.standard_services import standard_handlers
-from ctdbpy.api.tls import Door
+from ctdbpy.api.tls import Door, host_names
 from ctdbpy.api.web.server import Check, PageServer, link_check
 from ctdbpy.api.web.sessions import Grant
+from ctdbpy.client.commands import daemons
 from ctdbpy.client.commands.answers import Answer
 from ctdbpy.client.grants import Authority, authority, mark_of
 from ctdbpy.client.nodes import Cluster
@@ -78,7 +79,9 @@ class Server:
 
     async def __aenter__(self) -> Server:
         self._server = grpc.aio.server(options=_OPTIONS)
-        self._server.add_generic_rpc_handlers((*self._methods.handlers(), *standard_handlers()))
+        self._server.add_generic_rpc_handlers(
+            (*self._methods.handlers(), *standard_handlers(self._has_daemon))
+        )
         # The socket is root's from the moment at which it exists.
         before = os.umask(0o177)
         try:
@@ -109,10 +112,17 @@ class Server:
         """
         signer = await self._authority()
         backends = {b"h2": str(self._path), b"http/1.1": str(page)}
-        door = Door(signer, backends, self.callers.visitors)
+        door = Door(signer, backends, self.callers.visitors, await asyncio.to_thread(host_names))
         await door.listen(host, port)
         self._doors.append(door)
         log.info("listening on %s port %d, with TLS 1.3", host, port)
+
+    async def _has_daemon(self) -> bool:
+        try:
+            await self._operations.run(daemons.pid)
+        except ClientError:
+            return False
+        return True
 
     async def _authority(self) -> Authority:
         told = ""
@@ -160,6 +170,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     # libtdb forks once, to try its mutexes. Debian's gRPC 1.51 can hang in a fork once it has threads.
     robust_mutexes_supported()
     _begin_logs(Path(given.audit_log) if given.audit_log else None)
+    with suppress(OSError):  # Listening reports it.
+        paths.run.mkdir(mode=0o755, parents=True, exist_ok=True)
     try:
         asyncio.run(_serve(given, str(given.socket or paths.socket), paths.run))
     except CtdbpyError as error:
@@ -173,10 +185,11 @@ async def _serve(given: argparse.Namespace, daemon_socket: str, run: Path) -> No
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, end.set)
     async with AsyncExitStack() as stack:
-        operations = await stack.enter_async_context(Operations(daemon_socket))
-        server = await stack.enter_async_context(Server(operations, daemon_socket, run / SOCKET))
+        # This comes first: it fails if another API runs here, whose gRPC socket would else be replaced.
         listener = ListeningSocket.listen(run / PAGE_SOCKET)
         stack.callback(listener.close)
+        operations = await stack.enter_async_context(Operations(daemon_socket))
+        server = await stack.enter_async_context(Server(operations, daemon_socket, run / SOCKET))
         page = await stack.enter_async_context(PageServer(operations, _browsers(run, server.callers)))
         await page.listen(listener.socket)
         await until_one_ends(_listen(server, given.listen or (), run / PAGE_SOCKET), _ended(end))

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Final
 
 import grpc
@@ -14,8 +14,10 @@ from ctdbpy.client.commands.table import COMMANDS
 from ctdbpy.client.remote.messages import PACKAGE, POOL, message_class, new_message
 
 _SERVING: Final = 1
+_NOT_SERVING: Final = 2
 _SERVICE_UNKNOWN: Final = 3
 _NOT_FOUND: Final = 5
+_LOOK_S: Final = 1.0
 _REFLECTIONS: Final = ("grpc.reflection.v1", "grpc.reflection.v1alpha")
 
 
@@ -28,22 +30,33 @@ def service_names() -> list[str]:
 # -- health -------------------------------------------------------------------------------------------
 
 
-def _health(service: str) -> Any:
-    known = not service or service in service_names()
-    return new_message("grpc.health.v1.HealthCheckResponse", status=_SERVING if known else _SERVICE_UNKNOWN)
+class _Health:
+    """The server itself, the service "", always serves. Our services do so while the daemon answers."""
 
+    def __init__(self, has_daemon: Callable[[], Awaitable[bool]]) -> None:
+        self._has_daemon = has_daemon
 
-async def _check(request: Any, context: Any) -> Any:
-    found = _health(request.service)
-    if found.status == _SERVICE_UNKNOWN:
-        await context.abort(grpc.StatusCode.NOT_FOUND, f"there is no service '{request.service}'")
-    return found
+    async def check(self, request: Any, context: Any) -> Any:
+        found = await self._of(request.service)
+        if found.status == _SERVICE_UNKNOWN:
+            await context.abort(grpc.StatusCode.NOT_FOUND, f"there is no service '{request.service}'")
+        return found
 
+    async def watch(self, request: Any, _context: Any) -> AsyncIterator[Message]:
+        told = None
+        while True:
+            if (found := await self._of(request.service)) != told:
+                told = found
+                yield found
+            await asyncio.sleep(_LOOK_S)
 
-async def _watch(request: Any, _context: Any) -> AsyncIterator[Message]:
-    yield _health(request.service)
-    # The answer changes only with the end of the server, which ends the stream.
-    await asyncio.Event().wait()
+    async def _of(self, service: str) -> Any:
+        status = _SERVING
+        if service and service not in service_names():
+            status = _SERVICE_UNKNOWN
+        elif service.startswith(PACKAGE) and not await self._has_daemon():
+            status = _NOT_SERVING
+        return new_message("grpc.health.v1.HealthCheckResponse", status=status)
 
 
 # -- reflection ---------------------------------------------------------------------------------------
@@ -61,7 +74,7 @@ def _reflect(package: str, request: Any) -> Any:
                 file = POOL.FindFileByName(request.file_by_filename)
                 answer.file_descriptor_response.file_descriptor_proto.append(file.serialized_pb)
             case "file_containing_symbol":
-                file = POOL.FindFileContainingSymbol(request.file_containing_symbol)
+                file = _file_of(request.file_containing_symbol)
                 answer.file_descriptor_response.file_descriptor_proto.append(file.serialized_pb)
             case _:
                 raise KeyError("there are no extensions")
@@ -71,7 +84,16 @@ def _reflect(package: str, request: Any) -> Any:
     return answer
 
 
-def standard_handlers() -> list[grpc.GenericRpcHandler]:
+def _file_of(symbol: str) -> Any:
+    """The file that defines a symbol. Raises KeyError."""
+    service, _, method = symbol.rpartition(".")
+    # Not every release of protobuf finds methods by itself.
+    if service in service_names() and method in POOL.FindServiceByName(service).methods_by_name:
+        symbol = service
+    return POOL.FindFileContainingSymbol(symbol)
+
+
+def standard_handlers(has_daemon: Callable[[], Awaitable[bool]]) -> list[grpc.GenericRpcHandler]:
     """The handlers of both services."""
     request = message_class("grpc.health.v1.HealthCheckRequest")
     response = message_class("grpc.health.v1.HealthCheckResponse")
@@ -79,12 +101,13 @@ def standard_handlers() -> list[grpc.GenericRpcHandler]:
         "request_deserializer": request.FromString,
         "response_serializer": response.SerializeToString,
     }
+    health = _Health(has_daemon)
     handlers = [
         grpc.method_handlers_generic_handler(
             "grpc.health.v1.Health",
             {
-                "Check": grpc.unary_unary_rpc_method_handler(_check, **codecs),
-                "Watch": grpc.unary_stream_rpc_method_handler(_watch, **codecs),
+                "Check": grpc.unary_unary_rpc_method_handler(health.check, **codecs),
+                "Watch": grpc.unary_stream_rpc_method_handler(health.watch, **codecs),
             },
         )
     ]

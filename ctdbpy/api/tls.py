@@ -15,7 +15,7 @@ import asyncio
 import logging
 import socket
 from collections import OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
@@ -56,15 +56,22 @@ class Door:
 
     backends: By the protocol that a client asks for (`h2` for gRPC, `http/1.1` for the page), the Unix socket
     behind it. visitors: Gets a note for each connection, by the name that the socket's server sees.
+    names: Those of this host, for its certificates.
     """
 
     def __init__(
-        self, authority: Authority, backends: Mapping[bytes, str], visitors: dict[str, Visitor]
+        self,
+        authority: Authority,
+        backends: Mapping[bytes, str],
+        visitors: dict[str, Visitor],
+        names: Sequence[str],
     ) -> None:
         self._authority = authority
         self._backends = backends
         self._visitors = visitors
-        self._context = self._new_context()
+        self._names = names
+        #: By the address that clients connect to. Browsers want it in the certificate, and public ones move.
+        self._contexts: dict[str, SSL.Context] = {}
         self._server: asyncio.Server | None = None
         #: Connections, the one that has been silent for the longest time first.
         self._open: OrderedDict[asyncio.StreamWriter, None] = OrderedDict()
@@ -85,12 +92,14 @@ class Door:
 
     def _renew(self) -> None:
         if self._server is not None:
-            self._context = self._new_context()
+            self._contexts.clear()
             asyncio.get_running_loop().call_later(RENEW_S, self._renew)
 
-    def _new_context(self) -> SSL.Context:
+    def _new_context(self, address: str) -> SSL.Context:
         ends = datetime.now(UTC) + timedelta(days=CERTIFICATE_DAYS)
-        certificate, key = sign(self._authority, socket.gethostname(), ends, for_server=True)
+        certificate, key = sign(
+            self._authority, socket.gethostname(), ends, for_server=True, hosts=(*self._names, address)
+        )
         context = SSL.Context(SSL.TLS_SERVER_METHOD)
         context.set_min_proto_version(SSL.TLS1_3_VERSION)
         context.use_certificate(
@@ -138,10 +147,15 @@ class Door:
     async def _introduce(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str
     ) -> None:
-        tls = _Tls(self._context, reader, writer, lambda: self._heard(writer))
+        own = writer.get_extra_info("sockname")[0].partition("%")[0]
+        if own not in self._contexts:
+            if len(self._contexts) >= CONNECTIONS_MAX:
+                self._contexts.clear()
+            self._contexts[own] = self._new_context(own)
+        tls = _Tls(self._contexts[own], reader, writer, lambda: self._heard(writer))
         async with asyncio.timeout(HELLO_S):
             await tls.shake_hands()
-        backend = self._backends.get(tls.protocol)
+        backend = self._backends.get(tls.protocol or b"http/1.1")
         if backend is None:
             return
         behind = socket.socket(socket.AF_UNIX)
@@ -164,6 +178,14 @@ class Door:
     def _heard(self, writer: asyncio.StreamWriter) -> None:
         if writer in self._open:
             self._open.move_to_end(writer)
+
+
+def host_names() -> list[str]:
+    """The names by which a browser may ask for this host. It may wait for DNS."""
+    name = socket.gethostname()
+    return [
+        each for each in dict.fromkeys((name, name.partition(".")[0], socket.getfqdn())) if each.isascii()
+    ]
 
 
 def _note_fault(

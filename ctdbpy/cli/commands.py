@@ -25,6 +25,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from ctdbpy.cli.completing import complete_databases, complete_nodes
+from ctdbpy.cli.remote import need_remote
 from ctdbpy.cli.session import Session
 from ctdbpy.client.commands.answers import Answer as Typed
 from ctdbpy.client.connection import NoDaemon
@@ -85,6 +86,11 @@ class Command(click.Command):
                 help="Print only this field of the answer, one value on a line.",
             ),
         ]
+
+    def invoke(self, ctx: click.Context) -> Any:
+        if (session := ctx.find_object(Session)) is not None and session.api:
+            need_remote(ctx)
+        return super().invoke(ctx)
 
 
 class Group(click.Group):

@@ -12,8 +12,10 @@ import click
 from ctdbpy.cli.commands import asks, group
 from ctdbpy.cli.config_apply import Ways, apply_file
 from ctdbpy.cli.config_check import check_cluster, facts_running, link_notes
-from ctdbpy.cli.config_host import check_host, fence_notes, files_in
+from ctdbpy.cli.config_host import check_host, cluster_text_of, fence_notes, files_in
+from ctdbpy.cli.remote import only_on_a_node
 from ctdbpy.cli.session import Session
+from ctdbpy.client.commands import configuration as commands
 from ctdbpy.client.configurations import Finding
 from ctdbpy.config.cluster_writer import cluster_data, cluster_text
 from ctdbpy.config.configuration import load
@@ -39,6 +41,10 @@ config = group(
 @click.pass_obj
 def show(session: Session, running: bool) -> None:
     """Show this node's configuration as a cluster file. JSON has the single settings as well."""
+    if session.api:
+        # The API has no files, only what the daemon runs with.
+        session.show(dict(sorted(session.run(commands.show).settings.items())), facts_text)
+        return
     if running:
         with session.connect() as connection:
             session.show(facts_running(connection), facts_text)
@@ -65,6 +71,13 @@ def check(session: Session, file: Path | None, local: bool) -> int:
     paths = _paths()
     if file is not None and (file / paths.cluster.name).is_file() and not (file / "nodes").exists():
         file /= paths.cluster.name
+    if session.api:
+        if local:
+            raise only_on_a_node()
+        checked = session.run(commands.check, text="" if file is None else cluster_text_of(file) or "\n")
+        findings = [Finding(each.level, each.text) for each in checked.findings]
+        session.show(checked, lambda _answer: _told(findings))
+        return int(any(each.is_error for each in findings))
     findings = check_host(paths, file)
     if not local:
         findings += check_cluster(session, paths, file, findings)

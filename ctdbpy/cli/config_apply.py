@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 import subprocess
 import sys
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +21,7 @@ from ctdbpy.cli.config_host import cluster_text_of
 from ctdbpy.cli.node_exec import login
 from ctdbpy.cli.session import Session
 from ctdbpy.client.applying import TOGETHER, carry_out, make_plan
+from ctdbpy.client.commands import configuration
 from ctdbpy.client.configurations import ask_nodes, with_name
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.cluster_file import ClusterFile
@@ -51,8 +52,12 @@ def apply_file(session: Session, paths: Paths, file: Path | None, ways: Ways) ->
 
     Raises ClientError and ConfigError. The text says whether some nodes have stored the file already.
     """
+    if session.api and (file is None or ways.this_node or ways.via is not None):
+        raise click.UsageError("with --api, give a FILE, and neither --via nor --this-node")
     source = file or paths.cluster
     text = decode_text(sys.stdin.buffer.read(), "-") if str(source) == "-" else cluster_text_of(source)
+    if session.api:
+        return _apply_by_api(session, text, source, ways)
     if ways.this_node:
         read_cluster(text, str(source))
         return _keep_here(session, text, source)
@@ -62,11 +67,8 @@ def apply_file(session: Session, paths: Paths, file: Path | None, ways: Ways) ->
             cluster, text, source, skip_unreachable=ways.skip_unreachable or ways.via is not None
         )
         said = plan.told()
-        show = click.echo if not session.as_json else _to_stderr
-        show("".join(f"{line}\n" for line in said) or "every node has this configuration already\n", nl=False)
+        _show_changes(session, said, ways)
         if ways.only_say:
-            if session.as_json:
-                session.show({"changes": said})
             return 0
         if said:
             session.confirm(f"'{source}' is copied to node {_numbers(plan.reachable)}")
@@ -74,14 +76,38 @@ def apply_file(session: Session, paths: Paths, file: Path | None, ways: Ways) ->
         if ways.via is not None:
             for pnn in (*plan.absent, *plan.fresh):
                 failures += _bring(ways.via, pnn, plan.wanted, text, paths)
-    restarts = plan.restarts()
-    answer = {
-        "kept": sorted(plan.reachable),
-        "new": list(plan.fresh),
-        "failed": failures,
-        "restart": restarts,
-    }
-    session.show(answer, lambda _answer: _outcome(plan.reachable, plan.fresh, restarts))
+    return _report(session, plan.reachable, plan.fresh, plan.restarts(), failures)
+
+
+def _apply_by_api(session: Session, text: str, source: Path, ways: Ways) -> int:
+    skips = ways.skip_unreachable
+    said = session.run(configuration.apply, text=text, dry_run=True, skip_unreachable=skips).changes
+    _show_changes(session, said, ways)
+    if ways.only_say:
+        return 0
+    if said:
+        session.confirm(f"'{source}' is copied to the nodes")
+    done = session.run(configuration.apply, text=text, skip_unreachable=skips)
+    restarts = {each.node: list(each.settings) for each in done.restart}
+    return _report(session, done.kept, done.new, restarts, done.failed)
+
+
+def _show_changes(session: Session, said: Sequence[str], ways: Ways) -> None:
+    show = click.echo if not session.as_json else _to_stderr
+    show("".join(f"{line}\n" for line in said) or "every node has this configuration already\n", nl=False)
+    if ways.only_say and session.as_json:
+        session.show({"changes": said})
+
+
+def _report(
+    session: Session,
+    kept: Collection[int],
+    fresh: Collection[int],
+    restarts: Mapping[int, list[str]],
+    failures: Sequence[str],
+) -> int:
+    answer = {"kept": sorted(kept), "new": list(fresh), "failed": failures, "restart": restarts}
+    session.show(answer, lambda _answer: _outcome(kept, fresh, restarts))
     for failure in failures:
         _to_stderr(f"ctdbctl: {failure}")
     return 1 if failures else 0

@@ -112,7 +112,7 @@ def ctdbctl(
         return
     session = context.ensure_object(Session)
     session.socket = socket or str(Paths.from_environment(os.environ).socket)
-    session.api, session.credentials = tuple(filter(None, api.split(","))), credentials
+    session.api, session.credentials = tuple(filter(None, map(str.strip, api.split(",")))), credentials
     session.timeout_s, session.as_json, session.only = timeout, as_json, only
 
 
@@ -144,6 +144,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         _give_up_output()
         sys.stderr.write(f"ctdbctl: cannot write the answer: {error.strerror}\n")
         return EXIT_FAILED
+    finally:
+        session.close()
     return code if isinstance(code, int) else 0
 
 

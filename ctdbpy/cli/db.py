@@ -3,18 +3,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import click
 
 from ctdbpy.cli.commands import Answer, a_database, about_node, answers, asks, group
 from ctdbpy.cli.session import Session
-from ctdbpy.client import databases
 from ctdbpy.client.commands import databases as commands
-from ctdbpy.client.commands.targets import target
-from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
-from ctdbpy.wire.statistics import DbStatistics
 
 db = group("Databases, their records, backups and modes.", "ctdbpy.cli.db_records", "ctdbpy.cli.db_files")
 
@@ -40,12 +34,9 @@ def status(session: Session, database: str, node: int | None) -> commands.Databa
 @a_database
 @about_node
 @answers
-def seqnum(session: Session, database: str, node: int | None) -> Answer:
+def seqnum(session: Session, database: str, node: int | None) -> commands.SequenceNumber:
     """Show how often a persistent or replicated database has been changed."""
-    with session.connect() as connection:
-        found = databases.find_database(connection, database)
-        asked = target(connection, node)
-        return {"seqnum": connection.ask(Control.GET_DB_SEQNUM, found.db_id, destnode=asked)}
+    return session.run(commands.seqnum, database=database, node=node)
 
 
 @db.command("statistics")
@@ -56,10 +47,11 @@ def statistics(session: Session, database: str, node: int | None) -> Answer:
     """Show what a node has counted for a database, and its hot records."""
     from ctdbpy.cli.node_counters import flat
 
-    found = _statistics(session, database, node)
-    facts = flat(found)
-    del facts["hot_keys"]
-    return {**facts, "hot_records": _hot(found)}
+    found = session.run(commands.statistics, database=database, node=node)
+    return {
+        **flat(found),
+        "hot_records": [{"hops": each.hops, "key": each.key} for each in found.hot_records],
+    }
 
 
 @db.command("hot")
@@ -70,19 +62,6 @@ def hot(session: Session, database: str, node: int | None) -> Answer:
     """Show the records of a database that migrate most often."""
     found = session.run(commands.hot, database=database, node=node).hot_records
     return {"hot_records": [{"hops": each.hops, "key": each.key} for each in found]}
-
-
-def _statistics(session: Session, database: str, node: int | None) -> DbStatistics:
-    with session.connect() as connection:
-        found = databases.find_database(connection, database)
-        number = target(connection, node)
-        counted: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, found.db_id, destnode=number)
-    return counted
-
-
-def _hot(found: DbStatistics) -> list[dict[str, Any]]:
-    keys = sorted(found.hot_keys, key=lambda each: -each.count)
-    return [{"hops": each.count, "key": each.key.hex()} for each in keys]
 
 
 # -- changes ----------------------------------------------------------------------------------------

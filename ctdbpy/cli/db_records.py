@@ -19,16 +19,9 @@ from ctdbpy.cli.session import Session
 from ctdbpy.client import databases
 from ctdbpy.client.commands import databases as commands
 from ctdbpy.client.commands.targets import need_active
-from ctdbpy.client.connection import Connection
-from ctdbpy.client.databases import Database
-from ctdbpy.client.records import locked
-from ctdbpy.client.transactions import Transaction
 from ctdbpy.config.files import decode_text
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.constants import BROADCAST_ACTIVE, RecordFlag
-from ctdbpy.wire.controls import Control
-from ctdbpy.wire.databases import PushRecord
-from ctdbpy.wire.nodes import VnnMap
+from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.records import RecordHeader
 
 _F = TypeVar("_F", bound=Callable[..., Any])
@@ -47,25 +40,31 @@ def _nul(function: _F) -> _F:
 @click.pass_obj
 def cat(session: Session, database: str, local: bool) -> None:
     """Show all records of a database in the cluster."""
-    with session.connect() as connection:
-        found = databases.find_database(connection, database)
-        count = show_records(session, _local(connection, found) if local else _everywhere(connection, found))
+    count = show_records(session, _local(session, database) if local else _everywhere(session, database))
     if not session.as_json:
         click.echo(f"{count} records")
 
 
-def _everywhere(connection: Connection, database: Database) -> Iterator[tuple[bytes, RecordHeader, bytes]]:
-    need_active(connection, f"show the records of '{database.name}' in the cluster")
-    for record in connection.traverse(database.db_id):
-        # The traverse also returns deleted records of persistent databases that are not vacuumed yet.
-        if record.value:
-            yield record.key, record.header, record.value
+def _everywhere(session: Session, database: str) -> Iterator[tuple[bytes, RecordHeader, bytes]]:
+    if session.api:
+        for each, header in session.client().traverse_with_headers(database):
+            yield each.key, header, each.value
+        return
+    with session.connect() as connection:
+        found = databases.find_database(connection, database)
+        need_active(connection, f"show the records of '{found.name}' in the cluster")
+        for record in connection.traverse(found.db_id):
+            # The traverse also returns deleted records of persistent databases that are not vacuumed yet.
+            if record.value:
+                yield record.key, record.header, record.value
 
 
-def _local(connection: Connection, database: Database) -> Iterator[tuple[bytes, RecordHeader, bytes]]:
-    with databases.open_file(connection, database) as tdb:
-        for record in databases.read_all(database, tdb):
-            yield record.key, record.header, record.value
+def _local(session: Session, database: str) -> Iterator[tuple[bytes, RecordHeader, bytes]]:
+    with session.connect() as connection:
+        found = databases.find_database(connection, database)
+        with databases.open_file(connection, found) as tdb:
+            for record in databases.read_all(found, tdb):
+                yield record.key, record.header, record.value
 
 
 @db.command("keys")
@@ -73,9 +72,7 @@ def _local(connection: Connection, database: Database) -> Iterator[tuple[bytes, 
 @click.pass_obj
 def keys(session: Session, database: str) -> None:
     """Show the keys of all records of a database in the cluster."""
-    with session.connect() as connection:
-        found = databases.find_database(connection, database)
-        shown = sorted(escaped(key) for key, _header, _value in _everywhere(connection, found))
+    shown = sorted(escaped(key) for key, _header, _value in _everywhere(session, database))
     session.show({"keys": shown}, lambda answer: "".join(f"{key}\n" for key in answer["keys"]))
 
 
@@ -132,13 +129,8 @@ def load(session: Session, database: str, file: Any) -> None:
     Each line is "KEY" "VALUE", including the quotes. 0x and hexadecimal digits stand for bytes. An empty
     value deletes the record. If a line is not valid, nothing is stored.
     """
-    pairs = list(records_in(file.read(), file.name))
-    with session.connect() as connection:
-        found = databases.find_database(connection, database)
-        with Transaction(connection, found) as transaction:
-            for key, value in pairs:
-                transaction.store(key, value)
-    session.done(f"{len(pairs)} records are stored in {found.name}", records=len(pairs))
+    records = tuple(commands.Record(*each) for each in records_in(file.read(), file.name))
+    session.tell(session.run(commands.load, database=database, records=records))
 
 
 def records_in(data: bytes, source: str) -> Iterator[tuple[bytes, bytes]]:
@@ -177,28 +169,7 @@ def _why_no_pair(parts: list[str]) -> str:
 def push(session: Session, database: str, key: str, value: str, nul: bool) -> None:
     """Store a record of a volatile database on this node, and copies of it on all active nodes."""
     raw, data = data_of(key, nul=nul), data_of(value)
-    with session.connect() as connection:
-        found = databases.find_database(connection, database)
-        if not found.is_volatile:
-            raise ClientError(
-                f"cannot push to '{found.name}': it is {found.kind}; `db put` reaches every node"
-            )
-        push_record(connection, found, raw, data)
-    session.done(f"the record is stored in {found.name} on all active nodes")
-
-
-def push_record(connection: Connection, database: Database, key: bytes, value: bytes) -> None:
-    """Store a record on this node, and send copies of it to all active nodes."""
-    vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
-    with (
-        databases.open_file(connection, database) as tdb,
-        locked(connection, tdb, database, key) as record,
-    ):
-        flags = record.header.flags | RecordFlag.MIGRATED_WITH_DATA
-        record.header = RecordHeader(record.header.rsn + 1, record.header.dmaster, 0, flags)
-        record.store(value)
-        pushed = PushRecord(vnnmap.generation, database.db_id, record.header, key, value)
-        connection.tell(Control.PUSH_RECORD, pushed, destnode=BROADCAST_ACTIVE)
+    session.done(session.run(commands.push, database=database, key=raw, value=data).done)
 
 
 # -- text -------------------------------------------------------------------------------------------

@@ -10,8 +10,6 @@ from ctdbpy.cli.completing import complete_addresses, complete_interfaces
 from ctdbpy.cli.session import Session
 from ctdbpy.client import addresses
 from ctdbpy.client.commands import addresses as commands
-from ctdbpy.client.commands.answers import known
-from ctdbpy.client.commands.targets import target
 
 ip = group(
     "Public addresses, their interfaces and connections.",
@@ -28,9 +26,8 @@ def list_(session: Session, node: int | None) -> Answer | commands.AddressList:
     """Show all public addresses and their nodes. With --node, show what that node knows about them."""
     if node is None:
         return session.run(commands.list_)
-    with session.connect() as connection:
-        ips = addresses.addresses_of(connection, target(connection, node))
-        return {"addresses": [{"address": each.address.host, "node": known(each.pnn)} for each in ips]}
+    found = session.run(commands.list_, node=node).addresses
+    return {"addresses": [{"address": each.address, "node": each.node} for each in found]}
 
 
 @ip.command("info")

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import replace
 
 import click
 
@@ -12,11 +11,9 @@ from ctdbpy.cli.commands import about_node, answers, asks
 from ctdbpy.cli.completing import complete_addresses
 from ctdbpy.cli.ip import ip
 from ctdbpy.cli.session import Session
-from ctdbpy.client.addresses import addresses_of, parse_endpoint
+from ctdbpy.client.addresses import parse_endpoint
 from ctdbpy.client.commands import addresses as commands
-from ctdbpy.client.commands.targets import target
 from ctdbpy.errors import ClientError, HostError
-from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import Connection
 
 _PAIR = "[CLIENT:PORT ADDRESS:PORT]"
@@ -38,7 +35,7 @@ def connections(session: Session, address: str, port: int, node: int | None) -> 
 @click.pass_obj
 def connection_add(session: Session, ends: tuple[str, ...], node: int | None) -> None:
     """Add a connection that the next node has to wake. Without arguments, read them from stdin."""
-    _tell(session, ends, node, Control.TCP_ADD_DELAYED_UPDATE, "added to")
+    session.tell(session.run(commands.connection_add, connections=_connections(ends), node=node))
 
 
 @ip.command("connection-delete")
@@ -47,7 +44,7 @@ def connection_add(session: Session, ends: tuple[str, ...], node: int | None) ->
 @click.pass_obj
 def connection_delete(session: Session, ends: tuple[str, ...], node: int | None) -> None:
     """Delete a connection that the next node has to wake. Without arguments, read them from stdin."""
-    _tell(session, ends, node, Control.TCP_REMOVE, "deleted from")
+    session.tell(session.run(commands.connection_delete, connections=_connections(ends), node=node))
 
 
 @ip.command("wake")
@@ -108,19 +105,11 @@ def kill(session: Session, ends: tuple[str, ...]) -> None:
     session.done(f"{len(chosen)} of {len(pairs)} connections were there, and have ended", ended=len(chosen))
 
 
-def _tell(session: Session, ends: tuple[str, ...], node: int | None, opcode: Control, verb: str) -> None:
-    pairs = _pairs(ends)
-    with session.connect() as connection:
-        number = target(connection, node)
-        # The daemon ignores connections to other addresses without an error.
-        known = {each.address for each in addresses_of(connection, number)}
-        for each in pairs:
-            if replace(each.dst, port=0) not in known:
-                raise ClientError(f"cannot use {each.dst.host}: it is not a public address of node {number}")
-        for each in pairs:
-            connection.ask(opcode, each, destnode=number)
-    count = "1 connection is" if len(pairs) == 1 else f"{len(pairs)} connections are"
-    session.done(f"{count} {verb} those of node {number}")
+def _connections(ends: tuple[str, ...]) -> tuple[commands.ClientConnection, ...]:
+    return tuple(
+        commands.ClientConnection(each.src.host, each.src.port, each.dst.host, each.dst.port)
+        for each in _pairs(ends)
+    )
 
 
 def _pairs(ends: tuple[str, ...]) -> list[Connection]:

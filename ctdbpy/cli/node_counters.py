@@ -3,19 +3,13 @@
 
 from __future__ import annotations
 
-from dataclasses import fields, is_dataclass
-from typing import Any
-
 import click
 
 from ctdbpy.cli.commands import Answer, a_node, answers, asks
 from ctdbpy.cli.node import node as nodes
 from ctdbpy.cli.session import Session
 from ctdbpy.client.commands import counters
-from ctdbpy.client.commands.targets import target
-from ctdbpy.wire.controls import Control
-from ctdbpy.wire.nodes import Timeval
-from ctdbpy.wire.statistics import LatencyCounter, Statistics
+from ctdbpy.client.commands.answers import record_of
 
 
 @nodes.command("statistics")
@@ -23,10 +17,8 @@ from ctdbpy.wire.statistics import LatencyCounter, Statistics
 @answers
 def statistics(session: Session, node: int | None) -> Answer:
     """Show what a node's daemon has counted."""
-    with session.connect() as connection:
-        number = target(connection, node)
-        found: Statistics = connection.ask(Control.STATISTICS, destnode=number)
-    return {"node": number, **flat(found)}
+    found = session.run(counters.statistics, node=node)
+    return {"node": found.node, **flat(found)}
 
 
 @nodes.command("history")
@@ -47,27 +39,10 @@ def history(session: Session, node: int | None, count: int) -> counters.Counters
 def statistics_reset(session: Session, node: int | None) -> None:
     """Reset a node's counters, including hot keys."""
     session.confirm("the counts so far are lost")
-    with session.connect() as connection:
-        number = target(connection, node)
-        connection.ask(Control.STATISTICS_RESET, destnode=number)
-    session.done(f"the counters of node {number} are reset", node=number)
+    session.tell(session.run(counters.statistics_reset, node=node))
 
 
-def flat(value: Any, prefix: str = "") -> dict[str, Any]:
-    """A structure of counters as a flat dictionary. A counter in a group is named `group.counter`."""
-    found: dict[str, Any] = {}
-    for field in fields(value):
-        name, each = f"{prefix}{field.name}", getattr(value, field.name)
-        match each:
-            case Timeval():
-                found[name] = each.time_s
-            case LatencyCounter():
-                average = each.total / each.num if each.num else 0.0
-                found[name] = {"count": each.num, "min": each.min, "average": average, "max": each.max}
-            case tuple():
-                found[name] = list(each)
-            case _ if is_dataclass(each):
-                found |= flat(each, f"{name}.")
-            case _:
-                found[name] = each
-    return found
+def flat(found: counters.Counted) -> Answer:
+    """The values of the counters by their names."""
+    values = {each.counter: (each.value, each.wall_s, each.latency, each.buckets) for each in found.counters}
+    return {name: record_of(next(v for v in kinds if v is not None)) for name, kinds in values.items()}

@@ -12,6 +12,7 @@ from ctdbpy.cli import tables
 from ctdbpy.cli.commands import NODE, Answer, a_node, about_node, answers
 from ctdbpy.cli.node import node as nodes
 from ctdbpy.cli.session import Session, terminal_width
+from ctdbpy.client.commands import daemons
 from ctdbpy.client.commands import nodes as commands
 from ctdbpy.client.commands.targets import target
 from ctdbpy.client.connection import TimeUp
@@ -19,15 +20,14 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_MEM_DUMP
-from ctdbpy.wire.structures import PidSrvid, SrvidMessage
+from ctdbpy.wire.structures import SrvidMessage
 
 
 @nodes.command("pnn")
 @answers
 def pnn(session: Session) -> Answer:
     """Show this node's number."""
-    with session.connect() as connection:
-        return {"pnn": connection.pnn}
+    return {"pnn": session.run(daemons.pid).node}
 
 
 @nodes.command("ping")
@@ -63,21 +63,17 @@ def runstate(session: Session, node: int | None, wanted: tuple[str, ...]) -> int
     for name in wanted:
         if name.lower() not in known:
             raise click.BadParameter(f"{name!r} is none of {', '.join(sorted(known))}")
-    with session.connect() as connection:
-        number = target(connection, node)
-        state = RunState(connection.ask(Control.GET_RUNSTATE, destnode=number)).name
-    session.show({"node": number, "run_state": state})
-    return int(bool(wanted) and state.lower() not in [name.lower() for name in wanted])
+    found = session.run(daemons.runstate, node=node)
+    session.show(found)
+    return int(bool(wanted) and found.run_state.lower() not in [name.lower() for name in wanted])
 
 
 @nodes.command("pid")
 @a_node
 @answers
-def pid(session: Session, node: int | None) -> Answer:
+def pid(session: Session, node: int | None) -> daemons.DaemonPid:
     """Show the process id of a node's daemon."""
-    with session.connect() as connection:
-        number = target(connection, node)
-        return {"node": number, "pid": connection.control(Control.GET_PID, destnode=number).status}
+    return session.run(daemons.pid, node=node)
 
 
 @nodes.command("process")
@@ -90,14 +86,9 @@ def pid(session: Session, node: int | None) -> Answer:
 def process(session: Session, process: int, srvid: str | None, node: int | None) -> int:
     """Check whether the process with the id PROCESS is a client of the daemon. The exit code is 1 if not."""
     number = _integer(srvid) if srvid is not None else 0
-    with session.connect() as connection:
-        pnn = target(connection, node)
-        if number:
-            reply = connection.control(Control.CHECK_PID_SRVID, PidSrvid(process, number), destnode=pnn)
-        else:
-            reply = connection.control(Control.PROCESS_EXISTS, process, destnode=pnn)
-    session.show({"node": pnn, "process": process, "exists": reply.status == 0})
-    return int(reply.status != 0)
+    found = session.run(daemons.process, process=process, srvid=number, node=node)
+    session.show(found)
+    return int(not found.exists)
 
 
 @nodes.command("role")

@@ -23,19 +23,16 @@ from ctdbpy.cli.commands import Answer, answers, asks, waits
 from ctdbpy.cli.completing import complete_nodes
 from ctdbpy.cli.node import node as nodes
 from ctdbpy.cli.session import Session
+from ctdbpy.client.commands import daemons
 from ctdbpy.client.commands.targets import nodes_of
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.client.names import no_such_node
-from ctdbpy.client.nodes import connected
-from ctdbpy.client.quorum import why_not_reload
 from ctdbpy.config.addresses import host_has
 from ctdbpy.config.nodes import NodeAddress, load_nodes
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.controls import Control
-from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
-from ctdbpy.wire.structures import NodeEntry, NodeMap
+from ctdbpy.wire.structures import NodeEntry
 
 #: ssh ends with this code if it did not reach the host. The command itself has not run then.
 _NOT_REACHED: Final = 255
@@ -318,56 +315,11 @@ def file(_session: Session) -> Answer:
 @click.pass_obj
 def reload(session: Session) -> None:
     """Have all nodes read the nodes file again, after checking that it is the same everywhere."""
-    with session.cluster() as cluster:
-        entries = cluster.nodes()
-        reachable = connected(entries)
-        files = cluster.everywhere(Control.GET_NODES_FILE, None, reachable)
-        wanted = files[cluster.connection.pnn]
-        assert isinstance(wanted, NodeMap)
-        for pnn, theirs in files.items():
-            if theirs != wanted:
-                raise ClientError(f"cannot reload the nodes: the file of node {pnn} differs from this node's")
-        changes = _changes(entries, wanted)
-        if not changes:
-            session.done("the nodes file has no changes", changes=[])
-            return
-        members = [node.pnn for node in wanted.nodes if not node.flags & NodeFlag.DELETED]
-        if problem := why_not_reload(cluster.connection, entries, members):
-            raise ClientError(f"cannot reload the nodes, nothing was changed: {problem}")
-        session.confirm("; ".join(changes))
-        seconds = 2 * int(cluster.connection.timeout_s)
-        cluster.hold_up(SRVID_DISABLE_RECOVERIES, reachable, seconds)
-        try:
-            cluster.everywhere(Control.RELOAD_NODES_FILE, None, reachable)
-        finally:
-            cluster.hold_up(SRVID_DISABLE_RECOVERIES, reachable, 0)
-    session.done("the nodes are loaded again: " + "; ".join(changes), changes=changes)
-
-
-def _changes(before: tuple[NodeEntry, ...], wanted: NodeMap) -> list[str]:
-    """What the nodes file changes, as texts. Raises ClientError for changes that are not allowed."""
-    if len(wanted.nodes) < len(before):
-        raise ClientError(
-            f"cannot reload the nodes: the file has {len(wanted.nodes)} lines for {len(before)} nodes; "
-            "to delete a node, put a # before its address and keep the line"
-        )
-    changes = []
-    for node, new in zip(before, wanted.nodes, strict=False):
-        was, goes = bool(node.flags & NodeFlag.DELETED), bool(new.flags & NodeFlag.DELETED)
-        if goes and not was:
-            if not node.flags & NodeFlag.DISCONNECTED:
-                raise ClientError(
-                    f"cannot reload the nodes: node {node.pnn} is deleted there but runs; shut it down first"
-                )
-            changes.append(f"node {node.pnn} {node.address} is deleted")
-        elif was and not goes:
-            changes.append(f"node {new.pnn} {new.address} is back")
-        elif not was and node.address != new.address:
-            raise ClientError(
-                f"cannot reload the nodes: node {node.pnn} is {node.address}, the file says {new.address}; "
-                "to give a node another address, put a # before its line and add a new line at the end"
-            )
-    return changes + [f"node {new.pnn} {new.address} is new" for new in wanted.nodes[len(before) :]]
+    found = session.run(daemons.reload, dry_run=True)
+    if found.changes:
+        session.confirm("; ".join(found.changes))
+        found = session.run(daemons.reload)
+    session.tell(found)
 
 
 @nodes.command("port-free")

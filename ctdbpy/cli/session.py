@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar
 import click
 
 from ctdbpy.cli import fields, tables
+from ctdbpy.cli.remote import only_on_a_node
 from ctdbpy.client.commands.answers import Answer, names_in, record_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import find_node, no_such_node, node_names
@@ -23,6 +24,7 @@ from ctdbpy.wire.names import with_node_names
 
 if TYPE_CHECKING:
     from ctdbpy.client.nodes import Cluster
+    from ctdbpy.client.remote.blocking import Client
 
 _P = ParamSpec("_P")
 _A = TypeVar("_A", bound=Answer)
@@ -57,13 +59,12 @@ class Session:
     credentials: str | None = None
     #: Set while a command is repeated: gets its answers and texts in place of the terminal.
     watch: Callable[[Mapping[str, Any], str], None] | None = None
+    _client: Client | None = None
 
     def connect(self) -> Connection:
         """A connection to the daemon of this node. Raises ClientError."""
         if self.api:
-            raise ClientError(
-                "cannot do this over the API: run it on a node; docs/api.md lists what works with --api"
-            )
+            raise only_on_a_node()
         connection = Connection(self.socket, timeout_s=self.timeout_s)
         try:
             self.names = node_names(connection)
@@ -106,15 +107,24 @@ class Session:
         if not self.api:
             with self.cluster() as cluster:
                 return command(cluster, *args, **kwargs)
-        # Imported here because it loads gRPC.
-        from ctdbpy.client.remote.blocking import Client
+        return self.client().call(command, *args, **kwargs)
 
-        with Client(
-            *self.api, credentials=self.credentials, timeout_s=self.timeout_s, limit_s=WAIT_S
-        ) as client:
-            answer = client.call(command, *args, **kwargs)
-        self.names = {**self.names, **names_in(answer)}
-        return answer
+    def client(self) -> Client:
+        """The connection to the API, the same one until `close`. Raises ClientError."""
+        if self._client is None:
+            # Imported here because it loads gRPC.
+            from ctdbpy.client.remote.blocking import Client
+
+            self._client = Client(
+                *self.api, credentials=self.credentials, timeout_s=self.timeout_s, limit_s=WAIT_S
+            )
+            self.names = names_in(self._client.nodes.list())
+        return self._client
+
+    def close(self) -> None:
+        """Close the connection to the API."""
+        if self._client is not None:
+            self._client.close()
 
     def show(self, answer: Mapping[str, Any] | Answer, to_text: Callable[[Any], str] | None = None) -> None:
         """Print an answer: as text, as JSON, or one field of it alone."""

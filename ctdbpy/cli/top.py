@@ -11,6 +11,7 @@ import select
 import sys
 import time
 from collections import deque
+from datetime import datetime
 from typing import Any, Final
 
 import click
@@ -18,16 +19,9 @@ import click
 from ctdbpy.cli import fields
 from ctdbpy.cli.commands import Answer, Command
 from ctdbpy.cli.session import Session, terminal_width
-from ctdbpy.client import event_socket
-from ctdbpy.client.commands import cluster, counters
+from ctdbpy.client.commands import cluster, counters, reasons, scripts
 from ctdbpy.client.commands.answers import record_of
-from ctdbpy.client.commands.targets import PATIENCE_S, reasons_of
-from ctdbpy.client.connection import Connection
-from ctdbpy.client.nodes import Cluster
-from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.constants import NodeFlag, flag_names
-from ctdbpy.wire.events import StatusRequest
 
 _EVENTS_MAX: Final = 6
 _WIDTH: Final = 100
@@ -53,24 +47,22 @@ def top(session: Session, interval: float, count: int | None) -> None:
     that number, the letter a shows all nodes again. With --count, or without a terminal, pages are printed
     one below the other.
     """
-    paths = Paths.from_environment(os.environ)
-    with session.connect() as connection:
-        if count is None and terminal_width() is not None and not session.as_json:
-            _watch(session, connection, paths, interval)
-        else:
-            _print(session, connection, paths, interval, count or 1)
+    if count is None and terminal_width() is not None and not session.as_json:
+        _watch(session, interval)
+    else:
+        _print(session, interval, count or 1)
 
 
-def _print(session: Session, connection: Connection, paths: Paths, interval: float, count: int) -> None:
+def _print(session: Session, interval: float, count: int) -> None:
     from ctdbpy.cli.top_page import page
 
     # Speeds need two snapshots.
-    looks = deque([snapshot(connection, paths)], _LOOKS_MAX)
+    looks = deque([snapshot(session)], _LOOKS_MAX)
     width, is_coloured = terminal_width(), terminal_width() is not None and "NO_COLOR" not in os.environ
     session.is_compact = True
     for _ in range(count):
         _rest(interval)
-        looks.append(snapshot(connection, paths))
+        looks.append(snapshot(session))
         session.show(
             looks[-1],
             lambda _answer: page(
@@ -79,7 +71,7 @@ def _print(session: Session, connection: Connection, paths: Paths, interval: flo
         )
 
 
-def _watch(session: Session, connection: Connection, paths: Paths, interval: float) -> None:
+def _watch(session: Session, interval: float) -> None:
     from rich.console import Console
     from rich.live import Live
     from rich.text import Text
@@ -93,7 +85,7 @@ def _watch(session: Session, connection: Connection, paths: Paths, interval: flo
         due_s = 0.0
         while True:
             if time.monotonic() >= due_s and not is_stopped:
-                looks.append(snapshot(connection, paths))
+                looks.append(snapshot(session))
                 due_s = time.monotonic() + interval
             width, height = live.console.size
             text = page(fields.with_names(list(looks), session.names), width, colour=True, only=only)
@@ -151,11 +143,10 @@ class _Keys:
 # -- asking -----------------------------------------------------------------------------------------
 
 
-def snapshot(connection: Connection, paths: Paths) -> Answer:
+def snapshot(session: Session) -> Answer:
     """All facts for one page. A node that does not answer in time has no counters."""
-    asked = Cluster(connection)
-    status = record_of(cluster.status(asked, settle_s=0.0))
-    busy = record_of(counters.activity(asked))
+    status = record_of(session.run(cluster.status, settle_s=0.0))
+    busy = record_of(session.run(counters.activity))
     by_node = {row["node"]: row for row in busy["nodes"]}
     for row in status["nodes"]:
         row["counters"] = by_node.get(row["pnn"])
@@ -164,38 +155,35 @@ def snapshot(connection: Connection, paths: Paths) -> Answer:
         "monotonic_s": busy["monotonic_s"],
         "wall_s": time.time(),
         "hot_records": busy["hot_records"],
-        "scripts": _scripts(paths),
-        "events": _events(connection),
+        "scripts": _scripts(session),
+        "events": _events(session),
     }
 
 
-def _scripts(paths: Paths) -> list[dict[str, Any]]:
+def _scripts(session: Session) -> list[Answer]:
     try:
-        request = StatusRequest("legacy", "monitor")
-        status = event_socket.ask(paths.event_socket, request, timeout_s=PATIENCE_S).status
+        found = session.run(scripts.status).scripts
     except ClientError:
+        return []
+    return [record_of(each) for each in found]
+
+
+def _events(session: Session) -> list[Answer]:
+    try:
+        found = session.run(reasons.events, last=_EVENTS_MAX).events
+    except ClientError:  # upstream's daemon keeps none
         return []
     return [
         {
-            "script": script.name,
-            "result": script.result,
-            "seconds": script.end.time_s - script.begin.time_s,
-            "output": script.output or "",
-        }
-        for script in (status.scripts if status is not None else ())
-    ]
-
-
-def _events(connection: Connection) -> list[dict[str, Any]]:
-    report = reasons_of(connection)
-    entries = report.events.entries[-_EVENTS_MAX:] if report is not None else ()
-    return [
-        {
-            "wall_s": each.wall_us / 1_000_000,
-            "pnn": each.pnn,
+            "wall_s": _wall_s(each.at),
+            "pnn": each.node,
             "kind": each.kind,
-            "state": flag_names(NodeFlag(each.flags)),
+            "state": each.state,
             "text": each.text,
         }
-        for each in entries
+        for each in found
     ]
+
+
+def _wall_s(at: str) -> float:
+    return float(at[1:]) if at.startswith("@") else datetime.fromisoformat(at).timestamp()

@@ -8,9 +8,7 @@ import click
 from ctdbpy.cli.commands import about_node, answers, group
 from ctdbpy.cli.session import Session
 from ctdbpy.client.commands import configuration
-from ctdbpy.client.commands.configuration import known_tunable, spoken, unit_of
-from ctdbpy.client.commands.targets import target
-from ctdbpy.wire.controls import Control
+from ctdbpy.client.commands.configuration import spoken
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
 tunable = group("Settings that can be changed while the daemon runs.")
@@ -39,11 +37,8 @@ def list_(session: Session, changed: bool, node: int | None) -> configuration.Tu
 @click.pass_obj
 def get(session: Session, name: str, node: int | None) -> None:
     """Show one tunable."""
-    with session.connect() as connection:
-        number = target(connection, node)
-        known = known_tunable(connection, name, number)
-        value = connection.ask(Control.GET_TUNABLE, known, destnode=number)
-    unit = unit_of(known)
+    found = session.run(configuration.get_tunable, tunable=name, node=node)
+    known, value, unit = found.tunable, found.value, found.unit
     answer = {known: value, "tunable": known, "value": value, "unit": unit or None}
     session.show(answer, lambda _answer: f"{known}: {spoken(value, unit)}\n")
 

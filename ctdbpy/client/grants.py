@@ -10,8 +10,10 @@ from __future__ import annotations
 import hashlib
 import json
 import secrets
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
 from typing import Final
 
 from cryptography import x509
@@ -35,6 +37,17 @@ _AUTHORITY_DAYS: Final = 3650
 _EARLIER: Final = timedelta(hours=1)
 _AUTHORITY: Final = b"authority"
 _GRANT: Final = b"grant/"
+_SIGNS_CERTIFICATES: Final = x509.KeyUsage(
+    digital_signature=False,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    key_cert_sign=True,
+    crl_sign=True,
+    encipher_only=False,
+    decipher_only=False,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,18 +180,20 @@ def _new_authority() -> Authority:
         .not_valid_before(now - _EARLIER)
         .not_valid_after(now + timedelta(days=_AUTHORITY_DAYS))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        # Strict clients, such as Python 3.13, refuse certificates without key usage and key identifiers.
-        .add_extension(_SIGNS_CERTIFICATES, critical=True)
+        # Strict verifiers, such as Python's since 3.13, insist on these two.
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(_SIGNS_CERTIFICATES, critical=True)
         .sign(key, hashes.SHA256())
     )
     return Authority(_pem(made), _pem_key(key))
 
 
-def sign(signer: Authority, name: str, ends: datetime, *, for_server: bool = False) -> tuple[str, str]:
+def sign(
+    signer: Authority, name: str, ends: datetime, *, for_server: bool = False, hosts: Sequence[str] = ()
+) -> tuple[str, str]:
     """A new certificate and its key, both in PEM.
 
-    One for a server has SERVER_NAME, one for a client has not.
+    One for a server has SERVER_NAME and the names or addresses in `hosts`; one for a client has none.
     """
     issuer = x509.load_pem_x509_certificate(signer.certificate.encode())
     signing = serialization.load_pem_private_key(signer.key.encode(), None)
@@ -187,9 +202,8 @@ def sign(signer: Authority, name: str, ends: datetime, *, for_server: bool = Fal
     use = ExtendedKeyUsageOID.SERVER_AUTH if for_server else ExtendedKeyUsageOID.CLIENT_AUTH
     builder = (
         x509.CertificateBuilder()
-        .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]))
-        .add_extension(
-            x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()), critical=False
+        .subject_name(
+            x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name.encode()[:64].decode(errors="ignore"))])
         )
         .issuer_name(issuer.subject)
         .public_key(key.public_key())
@@ -198,11 +212,21 @@ def sign(signer: Authority, name: str, ends: datetime, *, for_server: bool = Fal
         .not_valid_after(ends)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([use]), critical=False)
+        .add_extension(
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()), critical=False
+        )
     )
     if for_server:
-        names = x509.SubjectAlternativeName([x509.DNSName(SERVER_NAME)])
+        names = x509.SubjectAlternativeName([_host(each) for each in (SERVER_NAME, *hosts)])
         builder = builder.add_extension(names, critical=False)
     return _pem(builder.sign(signing, hashes.SHA256())), _pem_key(key)
+
+
+def _host(text: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ip_address(text))
+    except ValueError:
+        return x509.DNSName(text)
 
 
 def _pem(certificate: x509.Certificate) -> str:

@@ -13,6 +13,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire import controls, packets
 from ctdbpy.wire.constants import CURRENT_NODE, HEADER_SIZE, CallFlag, CallId, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import traversed
 
 _ATTACH: Final = {
     DbFlag(0): Control.DB_ATTACH,
@@ -81,6 +82,12 @@ class Protocol:
     def feed(self, data: bytes) -> None:
         """Take bytes from the daemon."""
         self._received += data
+
+    def next_records(self, srvid: int) -> list[tuple[bytes, bytes]]:
+        """Key and data of a traverse's records, up to the next other packet. Raises ProtocolError."""
+        records, used = traversed(bytes(self._received), srvid)
+        del self._received[:used]
+        return records
 
     def next_packet(self) -> packets.Packet | None:
         """The next complete packet, or None. Raises ProtocolError if it cannot be decoded."""

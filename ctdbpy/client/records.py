@@ -11,12 +11,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.databases import Database
+from ctdbpy.client.databases import Database, open_file
 from ctdbpy.errors import ClientError
 from ctdbpy.store.tdb import Tdb
-from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
+from ctdbpy.wire.constants import BROADCAST_ACTIVE, CallFlag, CallId, RecordFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.databases import KeyData
+from ctdbpy.wire.databases import KeyData, PushRecord
+from ctdbpy.wire.nodes import VnnMap
 from ctdbpy.wire.records import RecordHeader
 
 _COPIES = RecordFlag.RO_HAVE_READONLY | RecordFlag.RO_HAVE_DELEGATIONS
@@ -87,3 +88,17 @@ def _is_usable(header: RecordHeader, pnn: int, *, readonly: bool) -> bool:
     if readonly:
         return header.dmaster == pnn or bool(header.flags & _COPIES)
     return header.dmaster == pnn and not header.flags & RecordFlag.RO_HAVE_DELEGATIONS
+
+
+def push_record(connection: Connection, database: Database, key: bytes, value: bytes) -> None:
+    """Store a record on this node, and send copies of it to all active nodes."""
+    vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
+    with (
+        open_file(connection, database) as tdb,
+        locked(connection, tdb, database, key) as record,
+    ):
+        flags = record.header.flags | RecordFlag.MIGRATED_WITH_DATA
+        record.header = RecordHeader(record.header.rsn + 1, record.header.dmaster, 0, flags)
+        record.store(value)
+        pushed = PushRecord(vnnmap.generation, database.db_id, record.header, key, value)
+        connection.tell(Control.PUSH_RECORD, pushed, destnode=BROADCAST_ACTIVE)

@@ -13,6 +13,7 @@ from typing import ClassVar, Final, Self
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.buffers import Buffer, Reader, Writer, encode_text, pack_numbers, unpack_numbers
 from ctdbpy.wire.codecs import Structure
+from ctdbpy.wire.constants import Operation
 
 #: The key, with its NUL, under which persistent and replicated databases keep their sequence number, a u64.
 SEQNUM_KEY: Final = b"__db_sequence_number__\0"
@@ -20,6 +21,8 @@ SEQNUM_KEY: Final = b"__db_sequence_number__\0"
 #: The fields of `RecordHeader`, for loops in which making the object would take most of the time.
 HEADER: Final = struct.Struct("=QIII4x")
 _REC_DATA: Final = struct.Struct("=IIII")
+#: Of a message with one `RecData`: the packet's length and operation, the srvid, the lengths of key and data.
+_TRAVERSED: Final = struct.Struct("=I12xI12xQ12xII")
 _REC_BUFFER: Final = struct.Struct("=II")
 
 _U32: Final = 0xFFFFFFFF
@@ -206,3 +209,22 @@ def _final(a: int, b: int, c: int) -> int:
     a = (a ^ c) - _rotate(c, 4) & _U32
     b = (b ^ a) - _rotate(a, 14) & _U32
     return (c ^ b) - _rotate(b, 24) & _U32
+
+
+def traversed(data: bytes, srvid: int) -> tuple[list[tuple[bytes, bytes]], int]:
+    """Key and data of the whole messages of a traverse at the front of a stream, and how many bytes they are.
+
+    It makes no object for a packet, since there may be millions. Raises ProtocolError.
+    """
+    records, at, size = [], 0, len(data)
+    head, unpack, message = _TRAVERSED.size, _TRAVERSED.unpack_from, int(Operation.REQ_MESSAGE)
+    while at + head <= size:
+        length, operation, to, keylen, datalen = unpack(data, at)
+        if operation != message or to != srvid or at + length > size:
+            break
+        if head + keylen + datalen > length:
+            raise ProtocolError("cannot read a record of a traverse: it is longer than its packet")
+        middle = at + head + keylen
+        records.append((data[at + head : middle], data[middle : middle + datalen]))
+        at += length
+    return records, at

@@ -11,6 +11,7 @@ from typing import Any
 
 import grpc
 import pytest
+import yaml
 from google.protobuf import descriptor_pb2, descriptor_pool
 
 from ctdbpy.api.client import Client
@@ -23,6 +24,7 @@ from tests.tidy.tree import ROOT
 pytestmark = pytest.mark.timeout(240)
 
 ADDRESS = "10.78.0.201"
+SERVING, NOT_SERVING = 1, 2
 REFLECTION = "grpc.reflection.v1alpha"
 #: Arguments for calls of every method. Fields that are not here keep their defaults.
 SAMPLES: dict[str, Any] = {
@@ -53,6 +55,7 @@ REFUSED = {
     "Nodes.ConfirmOff": "it runs",
     "Databases.Detach": "clients may attach",
     "Databases.Vacuum": "it is persistent",
+    "Databases.Push": "it is persistent",
     "Databases.Mode": "it is persistent",
 }
 
@@ -129,7 +132,8 @@ def call(channel: grpc.Channel, service: str, method: Any) -> str:
     request = new_message(method.input_type.full_name)
     for field in method.input_type.fields:
         if field.name in SAMPLES and not (field.name == "node" and service == "Events"):
-            setattr(request, field.name, SAMPLES[field.name])
+            is_record = (service, field.name) == ("Databases", "value")
+            setattr(request, field.name, b"value" if is_record else SAMPLES[field.name])
         elif field.name == "records":
             request.records.add(key=b"key", value=b"value")
     answer = message_class(method.output_type.full_name)
@@ -155,6 +159,13 @@ def call(channel: grpc.Channel, service: str, method: Any) -> str:
     return ""
 
 
+def health(lab: Lab, host: str) -> int:
+    request = new_message("grpc.health.v1.HealthCheckRequest", service="ctdbpy.api.v1.Cluster")
+    with grpc.insecure_channel(unix(lab, host)) as channel:
+        answer = channel.unary_unary("/grpc.health.v1.Health/Check")(request.SerializeToString(), timeout=30)
+    return message_class("grpc.health.v1.HealthCheckResponse").FromString(answer).status
+
+
 def test_a_client_finds_and_calls_every_method_by_reflection(cluster: Cluster) -> None:
     lab = cluster.lab
     nodes = (f"  - {{number: {host[1:]}, address: {lab.address(host, 'private')}}}\n" for host in lab.nodes)
@@ -169,6 +180,9 @@ def test_a_client_finds_and_calls_every_method_by_reflection(cluster: Cluster) -
             for method in server.methods(service)
         }
         protos = "".join(path.read_text() for path in (ROOT / "ctdbpy/api/v1").glob("*.proto"))
+        assert server.ask(file_containing_symbol="ctdbpy.api.v1.Nodes.Drain").HasField(
+            "file_descriptor_response"
+        )
         assert len(methods) == protos.count("\n  rpc ")
         order = [*FIRST, *(name for name in methods if name not in (*FIRST, *LAST)), *LAST]
         failed = {
@@ -177,8 +191,26 @@ def test_a_client_finds_and_calls_every_method_by_reflection(cluster: Cluster) -
     assert {name for name in failed if REFUSED.get(name, "\0") not in failed[name]} == set(), failed
     # One of the methods has shut it down.
     cluster.wait_gone("n1", pid)
+    assert [health(lab, host) for host in ("n0", "n1")] == [SERVING, NOT_SERVING]
     cluster.start("n1")
     cluster.wait_healthy()
+
+
+def test_a_laptop_checks_and_applies_a_cluster_file(cluster: Cluster) -> None:
+    lab, ctdbctl = cluster.lab, [sys.executable, "-P", "-m", "ctdbpy.cli"]
+    lab.run("n0", [*ctdbctl, "api", "grant", "Zoë", "--role=administer", "-o", "/tmp/zoe.pem"], timeout_s=60)
+    lab.path("c0", "/tmp/zoe.pem").write_bytes(lab.path("n0", "/tmp/zoe.pem").read_bytes())
+    wanted = yaml.safe_load(lab.run("n0", [*ctdbctl, "config", "show"], timeout_s=60).stdout)
+    wanted.setdefault("tunables", {})["MonitorInterval"] = 17
+    lab.path("c0", "/tmp/new.yaml").write_text(yaml.safe_dump(wanted))
+    lab.path("c0", "/tmp/bad.yaml").write_text("nodez: []\n")
+    laptop = [*ctdbctl, "--api", lab.address("n0"), "--credentials", "/tmp/zoe.pem"]
+    refused = lab.run("c0", [*laptop, "config", "check", "/tmp/bad.yaml"], timeout_s=60, check=False)
+    assert refused.returncode == 1 and "nodez" in refused.stdout
+    said = lab.run("c0", [*laptop, "config", "apply", "--yes", "/tmp/new.yaml"], timeout_s=60).stdout
+    assert "stored on node 0, 1, 2" in said
+    with Client(unix(lab, "n2")) as client:
+        assert client.configuration.get_tunable(tunable="MonitorInterval").value == 17
 
 
 def test_a_stream_of_events_outlives_the_node_that_it_came_from(cluster: Cluster) -> None:

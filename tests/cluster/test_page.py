@@ -119,8 +119,8 @@ def test_a_link_works_once(browser: Browser, link: str) -> None:
 #: Logs in with a token, and prints the status and the cookie.
 LOG_IN = """
 import ssl, sys, urllib.request
-context = ssl._create_unverified_context()
-context.set_alpn_protocols(["http/1.1"])  # as browsers do
+context = ssl.create_default_context(cadata=sys.argv[3])
+context.verify_flags |= ssl.VERIFY_X509_STRICT
 headers = {"Content-Type": "application/json"}
 asked = urllib.request.Request(sys.argv[1] + "/login", sys.argv[2].encode(), headers)
 answer = urllib.request.urlopen(asked, context=context, timeout=10)
@@ -136,11 +136,12 @@ def test_over_the_network_a_token_logs_in(cluster: Cluster) -> None:
         timeout_s=20,
     )
     ctdbctl(cluster, "n0", "api", "grant", "anna", "--token", "-o", "/run/anna.pem")
-    token = Credentials.parse(lab.path("n0", "/run/anna.pem").read_text(), "anna.pem").token
+    credentials = Credentials.parse(lab.path("n0", "/run/anna.pem").read_text(), "anna.pem")
+    token = credentials.token
     url = f"https://{lab.address('n0')}:{PORT}"
 
     def log_in(given: str) -> subprocess.CompletedProcess[str]:
-        argv = [sys.executable, "-c", LOG_IN, url, json.dumps({"token": given})]
+        argv = [sys.executable, "-c", LOG_IN, url, json.dumps({"token": given}), credentials.authority]
         return lab.run("n1", argv, timeout_s=20, check=False)
 
     told = log_in(token).stdout
@@ -187,6 +188,30 @@ def test_a_node_is_disabled_and_resumed_by_keyboard(browser: Browser) -> None:
     browser.wait(f"{row('beta')}.includes('healthy')")
 
 
+def test_a_recovery_is_run_by_a_click(cluster: Cluster, browser: Browser) -> None:
+    before = ctdbctl(cluster, "n0", "--only", "generation", "cluster", "lmasters")
+    browser.click("[data-all=recover]")
+    browser.click("#ask [data-now]")
+    browser.wait("document.querySelector('.tasks .done')?.innerText.includes('Run a recovery')")
+    assert ctdbctl(cluster, "n0", "--only", "generation", "cluster", "lmasters") != before
+
+
+def test_fencing_and_databases_are_shown_and_all_fits_a_telephone(browser: Browser) -> None:
+    browser.wait("document.getElementById('database-list').textContent.includes('ctdbpy_api.tdb')")
+    browser.wait("document.getElementById('fence-list').textContent.includes('nothing switches off')")
+    device = {"node": 1, "device": "ipmi", "state": "unknown", "error": MARKUP, "at": "2026-01-01T00:00:00Z"}
+    report = json.dumps({"devices": [device], "watchdogs": [{"node": 1, "seconds": 5}]})
+    shown = browser.value(
+        f"import('./storage.js').then((part) => (part.showFences({report}), "
+        "document.getElementById('fence-list').textContent))"
+    )
+    assert MARKUP in shown and "after 5 s" in shown
+    browser.resize(360, 640)
+    width = browser.value("document.documentElement.scrollWidth")
+    browser.resize(1280, 900)
+    assert width <= 360
+
+
 def test_a_failing_service_is_shown_with_its_words(cluster: Cluster, browser: Browser) -> None:
     cluster.lab.run("n1", ["touch", "/tmp/ill"], timeout_s=10)
     told = browser.wait(f"{row('beta')}.includes('unhealthy') && {row('beta')}")
@@ -227,7 +252,10 @@ def make_pictures(cluster: Cluster, browser: Browser, folder: Path) -> None:
     is_busy = f"/[1-9][\\d.k]*\\/s/.test({row('alpha')})"
     browser.wait(f"{is_busy} && !document.querySelector('.tasks')", timeout_s=90)
     browser.resize(1080, 1000)
-    browser.value("scrollTo(0, 0)")
+    browser.value("scrollTo({top: 0, behavior: 'instant'})")
     browser.picture(folder / "page.png")
+    browser.value("document.getElementById('load').scrollIntoView({behavior: 'instant'})")
+    browser.picture(folder / "page-load.png")
+    browser.value("scrollTo({top: 0, behavior: 'instant'})")
     browser.resize(360, 640, dark=True)
     browser.picture(folder / "page-telephone.png")

@@ -8,6 +8,8 @@ Each message has a kind and JSON data, in the form of server-sent events:
     events    what has happened on the nodes; the first message has all that is known
     figures   samples for the graphs, and the hottest records
     scripts   how the event scripts of each node ended
+    fences    the answer of `fences.status`
+    databases the answer of `databases.list_`
     tasks     orders that are carried out, or were lately
 """
 
@@ -25,7 +27,7 @@ from typing import Any, Final
 from ctdbpy.api.history import EventsLost
 from ctdbpy.api.operations import Operations
 from ctdbpy.api.web import figures, scripts
-from ctdbpy.client.commands import cluster
+from ctdbpy.client.commands import cluster, databases, fences
 from ctdbpy.client.commands.answers import moment, record_of
 from ctdbpy.client.commands.reasons import Event
 from ctdbpy.client.tasks import until_one_ends
@@ -35,6 +37,7 @@ from ctdbpy.errors import CtdbpyError
 _STATUS_S: Final = 1.0
 _FIGURES_S: Final = 1.0
 _SCRIPTS_S: Final = 5.0
+_STORAGE_S: Final = 10.0
 #: A page that has not read this many messages loses its connection. It connects again and gets all anew.
 UNREAD_MAX: Final = 200
 #: Pages get this many of the newest events and samples when they connect.
@@ -104,9 +107,10 @@ class Live:
                 self._watch_events(),
                 self._watch_figures(),
                 self._watch_scripts(),
+                self._watch_storage(),
             )
             # A page that connects later must not begin with old news.
-            for kind in ("status", "alive", "scripts"):
+            for kind in ("status", "alive", "scripts", "fences", "databases"):
                 self._last.pop(kind, None)
             self._status = None
             self._samples.clear()
@@ -211,6 +215,13 @@ class Live:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_SCRIPTS_S):
                     await self._news_for_scripts.wait()
+
+    async def _watch_storage(self) -> None:
+        while True:
+            for kind, command in (("databases", databases.list_), ("fences", fences.status)):
+                if (found := await self._try(self._operations.call(command))) is not None:
+                    self.tell(kind, record_of(found))
+            await asyncio.sleep(_STORAGE_S)
 
     @staticmethod
     async def _try(asking: Coroutine[Any, Any, Any]) -> Any:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from ctdbpy.api.operations import Operations
-from ctdbpy.client.commands import addresses, nodes
+from ctdbpy.client.commands import addresses, cluster, nodes
 from ctdbpy.client.commands.answers import Answer, moment
 from ctdbpy.client.commands.questions import QUESTIONS
 from ctdbpy.client.commands.table import ROLES, Command, Role
@@ -53,9 +53,11 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "disable": Action(nodes.disable, "Disable"),
     "stop": Action(nodes.stop, "Stop"),
     "ban": Action(nodes.ban, "Ban", takes={"node": int, "seconds": int}),
+    "shutdown": Action(nodes.shutdown, "Shut down"),
     "confirm-off": Action(nodes.confirm_off, "Confirm that it is off"),
     "move": Action(addresses.move, "Move", is_for_node=False, takes={"address": str, "node": int}),
-    "distribute": Action(addresses.distribute, "Distribute", is_for_node=False, takes={}),
+    "distribute": Action(addresses.distribute, "Distribute addresses", is_for_node=False, takes={}),
+    "recover": Action(cluster.recover, "Run a recovery", is_for_node=False, takes={}),
 }
 
 
@@ -115,16 +117,17 @@ class Orders:
         if action is None:
             raise WrongOrder(f"there is no action {name!r}")
         if ROLES[action.command] > role:
+            audit.info("%s (%s) on the web page: %s: refused", by, role.name.lower(), action.title)
             raise NotAllowed(f"role '{role.name.lower()}' may not do this")
         given = [fact for fact in action.may_take if fact in order]
         facts = {fact: order.get(fact) for fact in (*action.takes, *given)}
         for fact, kind in {**action.may_take, **action.takes}.items():
-            if fact in facts and type(facts[fact]) is not kind:
+            if fact in facts and (type(facts[fact]) is not kind or not str(facts[fact]).isprintable()):
                 raise WrongOrder(f"'{name}' needs '{fact}'")
         if sum(task.state == "running" for task in self._tasks.values()) >= RUNNING_MAX:
             raise WrongOrder(f"{RUNNING_MAX} orders are under way; wait for one to end")
         about = f" {facts['address']} to" if "address" in facts else ""
-        text = f"{action.title}{about}" + (f" node {facts['node']}" if "node" in facts else " addresses")
+        text = f"{action.title}{about}" + (f" node {facts['node']}" if "node" in facts else "")
         task = Task(order_id, moment(time.time_ns() // 1000), text, by)
         self._keep(task)
         spawn(text, self._carry_out(task, action.command, facts), lambda _task: None)

@@ -14,7 +14,7 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import AddrInfo, IfaceList, PublicIpInfo, SockAddr, TickleList
+from ctdbpy.wire.structures import AddrInfo, Connection, IfaceList, PublicIpInfo, SockAddr, TickleList
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,9 +97,12 @@ class Connections(Answer):
     connections: tuple[ClientConnection, ...]
 
 
-def list_(cluster: Cluster) -> AddressList:
-    """All public addresses and their nodes."""
+def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
+    """All public addresses and their nodes. node: Only what this node knows about them."""
     connection = cluster.connection
+    if node is not None:
+        ips = addresses.addresses_of(connection, target(connection, node))
+        return AddressList(tuple(Address(each.address.host, known(each.pnn)) for each in ips))
     entries = cluster.nodes()
     found = addresses.all_addresses(connection, active(entries), PATIENCE_S)
     believed = {each.address: each.pnn for each in addresses.addresses_of(connection, connection.pnn)}
@@ -240,3 +243,35 @@ def announce(cluster: Cluster, *, address: str, interface: str, node: int | None
     wanted = AddrInfo(addresses.parse_address(address), 0, interface)
     cluster.connection.ask(Control.SEND_GRATUITOUS_ARP, wanted, destnode=number)
     return Done(f"node {number} announces {wanted.address} on {interface}", number)
+
+
+def connection_add(
+    cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
+) -> Done:
+    """Add connections that the next node of their address has to wake."""
+    return _note(cluster, connections, node, Control.TCP_ADD_DELAYED_UPDATE, "added to")
+
+
+def connection_delete(
+    cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
+) -> Done:
+    """Delete connections that the next node of their address has to wake."""
+    return _note(cluster, connections, node, Control.TCP_REMOVE, "deleted from")
+
+
+def _note(
+    cluster: Cluster, given: tuple[ClientConnection, ...], node: int | None, opcode: Control, verb: str
+) -> Done:
+    number = target(cluster.connection, node)
+    # The daemon ignores connections to other addresses without an error.
+    public = {each.address for each in addresses.addresses_of(cluster.connection, number)}
+    pairs = []
+    for each in given:
+        client, address = addresses.parse_address(each.client), addresses.parse_address(each.address)
+        if address not in public:
+            raise ClientError(f"cannot use {address.host}: it is not a public address of node {number}")
+        pairs.append(Connection(replace(client, port=each.client_port), replace(address, port=each.port)))
+    for pair in pairs:
+        cluster.connection.ask(opcode, pair, destnode=number)
+    count = "1 connection is" if len(pairs) == 1 else f"{len(pairs)} connections are"
+    return Done(f"{count} {verb} those of node {number}")

@@ -124,6 +124,8 @@ class ClusterStatus(Answer):
     link_security: LinkRules | None = None
     #: Front ends fill this in: the daemons do not know it (`qualify.since`).
     qualification: Qualification | None = None
+    #: Of the API and of the JSON of `ctdbctl`. Within one version, fields are only added.
+    schema_version: int = 1
 
 
 def judge(cluster: Cluster, *, settle_s: float = sight.SETTLE_S) -> Verdict:

@@ -183,12 +183,22 @@ def tunables(cluster: Cluster, *, node: int | None = None) -> TunableList:
     for name in (*listed.names, *_own()):
         value = _value(connection, name, number)
         if value is not None:
-            spec = find_tunable(name)
-            default, unit, meaning = (
-                (None, "", "") if spec is None else (spec.default, spec.unit, spec.meaning)
-            )
-            found.append(Tunable(name, value, default, unit, meaning))
+            found.append(_described(name, value))
     return TunableList(tuple(found))
+
+
+def get_tunable(cluster: Cluster, *, tunable: str, node: int | None = None) -> Tunable:
+    """One tunable of a node."""
+    number = target(cluster.connection, node)
+    name = known_tunable(cluster.connection, tunable, number)
+    return _described(name, cluster.connection.ask(Control.GET_TUNABLE, name, destnode=number))
+
+
+def _described(name: str, value: int) -> Tunable:
+    spec = find_tunable(name)
+    if spec is None:
+        return Tunable(name, value, None, "", "")
+    return Tunable(name, value, spec.default, spec.unit, spec.meaning)
 
 
 def set_tunable(cluster: Cluster, *, tunable: str, value: str, node: int | None = None) -> TunableSet:

@@ -4,16 +4,17 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, fields, is_dataclass
+from typing import Any, Final
 
-from ctdbpy.client.commands.answers import Answer, moment
+from ctdbpy.client.commands.answers import Answer, Done, moment
 from ctdbpy.client.commands.targets import PATIENCE_S, target
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.statistics import DbStatistics, HotKey, Statistics
+from ctdbpy.wire.nodes import Timeval
+from ctdbpy.wire.statistics import DbStatistics, HotKey, LatencyCounter, Statistics
 from ctdbpy.wire.structures import StatisticsList
 
 _HOT_MAX: Final = 8
@@ -83,6 +84,69 @@ class CountersHistory(Answer):
     node: int
     intervals: tuple[Interval, ...]
     name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Latency(Answer):
+    """How often something was timed, and how many seconds it took."""
+
+    count: int
+    min: float
+    average: float
+    max: float
+
+
+@dataclass(frozen=True, slots=True)
+class Counter(Answer):
+    """A counter by upstream's name, in a group as `group.counter`. One of the other fields is set."""
+
+    counter: str
+    value: int | None = None
+    wall_s: float | None = None
+    latency: Latency | None = None
+    buckets: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Counted(Answer):
+    """All that a node has counted, for itself or for one database."""
+
+    node: int
+    counters: tuple[Counter, ...]
+    hot_records: tuple[HotRecord, ...] = ()
+    name: str | None = None
+
+
+def statistics(cluster: Cluster, *, node: int | None = None) -> Counted:
+    """All that a node's daemon has counted."""
+    number = target(cluster.connection, node)
+    return Counted(number, tuple(counters_of(cluster.connection.ask(Control.STATISTICS, destnode=number))))
+
+
+def statistics_reset(cluster: Cluster, *, node: int | None = None) -> Done:
+    """Reset a node's counters, including hot keys."""
+    number = target(cluster.connection, node)
+    cluster.connection.ask(Control.STATISTICS_RESET, destnode=number)
+    return Done(f"the counters of node {number} are reset", number)
+
+
+def counters_of(structure: Any, prefix: str = "") -> Iterator[Counter]:
+    """The counters in a daemon's statistics, without the hot keys."""
+    for field in fields(structure):
+        name, each = f"{prefix}{field.name}", getattr(structure, field.name)
+        match each:
+            case Timeval():
+                yield Counter(name, wall_s=each.time_s)
+            case LatencyCounter():
+                average = each.total / each.num if each.num else 0.0
+                yield Counter(name, latency=Latency(each.num, each.min, average, each.max))
+            case tuple():
+                if name != "hot_keys":
+                    yield Counter(name, buckets=each)
+            case _ if is_dataclass(each):
+                yield from counters_of(each, f"{name}.")
+            case _:
+                yield Counter(name, each)
 
 
 def activity(cluster: Cluster) -> Activity:

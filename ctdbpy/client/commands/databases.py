@@ -14,12 +14,12 @@ from typing import Final
 
 from ctdbpy.client import databases
 from ctdbpy.client.commands.answers import Answer
-from ctdbpy.client.commands.counters import HotRecord, hot_of
+from ctdbpy.client.commands.counters import Counted, HotRecord, counters_of, hot_of
 from ctdbpy.client.commands.targets import target
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import Database
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.client.records import locked
+from ctdbpy.client.records import locked, push_record
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError
 from ctdbpy.store.tdb import Tdb
@@ -92,6 +92,17 @@ class Stored(Answer):
     records: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class SequenceNumber(Answer):
+    """How often a database has been changed."""
+
+    seqnum: int
+
+
+class Conflict(ClientError):
+    """A record does not have the value that a transaction expects."""
+
+
 def list_(cluster: Cluster, *, node: int | None = None) -> DatabaseList:
     """The databases that a node has attached."""
     number = target(cluster.connection, node)
@@ -119,10 +130,22 @@ def _state(connection: Connection, database: Database, node: int) -> DatabaseSta
 
 def hot(cluster: Cluster, *, database: str, node: int | None = None) -> HotRecords:
     """The records of a database that migrate most often."""
+    return HotRecords(statistics(cluster, database=database, node=node).hot_records)
+
+
+def seqnum(cluster: Cluster, *, database: str, node: int | None = None) -> SequenceNumber:
+    """How often a persistent or replicated database has been changed."""
+    found = databases.find_database(cluster.connection, database)
+    number = target(cluster.connection, node)
+    return SequenceNumber(cluster.connection.ask(Control.GET_DB_SEQNUM, found.db_id, destnode=number))
+
+
+def statistics(cluster: Cluster, *, database: str, node: int | None = None) -> Counted:
+    """What a node has counted for a database, and its hot records."""
     found = databases.find_database(cluster.connection, database)
     number = target(cluster.connection, node)
     counted: DbStatistics = cluster.connection.ask(Control.GET_DB_STATISTICS, found.db_id, destnode=number)
-    return HotRecords(tuple(hot_of(found.name, counted.hot_keys)))
+    return Counted(number, tuple(counters_of(counted)), tuple(hot_of(found.name, counted.hot_keys)))
 
 
 # -- records ------------------------------------------------------------------------------------------
@@ -245,11 +268,35 @@ def put(cluster: Cluster, *, database: str, records: tuple[Record, ...]) -> Stor
                     else:
                         record.delete()
     else:
-        with _turn(), Transaction(connection, found) as transaction:
-            for each in records:
-                transaction.store(each.key, each.value)
+        load(cluster, database=database, records=records)
     what = "the record is" if len(records) == 1 else f"{len(records)} records are"
     return Stored(f"{what} stored in {found.name}", len(records))
+
+
+def load(
+    cluster: Cluster, *, database: str, records: tuple[Record, ...], expected: tuple[Record, ...] = ()
+) -> Stored:
+    """Store records of a persistent or replicated database in one transaction.
+
+    expected: Raises Conflict, and stores nothing, unless these records have these values. Empty: no record.
+    """
+    found = databases.find_database(cluster.connection, database)
+    with _turn(), Transaction(cluster.connection, found) as transaction:
+        if any(transaction.fetch(each.key) != each.value for each in expected):
+            raise Conflict(f"cannot store in '{found.name}': a record does not have the expected value")
+        for each in records:
+            transaction.store(each.key, each.value)
+    return Stored(f"{len(records)} records are stored in {found.name}", len(records))
+
+
+def push(cluster: Cluster, *, database: str, key: bytes, value: bytes) -> Stored:
+    """Store a record of a volatile database on this node, and copies of it on all active nodes."""
+    found = databases.find_database(cluster.connection, database)
+    if not found.is_volatile:
+        raise ClientError(f"cannot push to '{found.name}': it is {found.kind}; `db put` reaches every node")
+    with _turn():
+        push_record(cluster.connection, found, key, value)
+    return Stored(f"the record is stored in {found.name} on all active nodes", 1)
 
 
 @contextmanager

@@ -37,6 +37,8 @@ class ScriptRun(Answer):
     seconds: float
     began_at: str
     output: str
+    #: The exit status, or a negative errno.
+    result: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +71,7 @@ def runs_of(found: EventStatus) -> tuple[ScriptRun, ...]:
             seconds=round(each.end.time_s - each.begin.time_s, 3),
             began_at=datetime.fromtimestamp(each.begin.time_s, UTC).isoformat(timespec="milliseconds"),
             output=each.output or "",
+            result=each.result,
         )
         for each in found.scripts
     )

@@ -15,6 +15,7 @@ from ctdbpy.client.commands import (
     cluster,
     configuration,
     counters,
+    daemons,
     databases,
     fences,
     nodes,
@@ -67,6 +68,12 @@ COMMANDS: Final[Mapping[str, Mapping[Command, Role]]] = {
         nodes.set_role: Role.ADMINISTER,
         nodes.shutdown: Role.ADMINISTER,
         nodes.confirm_off: Role.ADMINISTER,
+        daemons.reload: Role.ADMINISTER,
+        counters.statistics_reset: Role.OPERATE,
+        counters.statistics: Role.VIEW,
+        daemons.runstate: Role.VIEW,
+        daemons.pid: Role.VIEW,
+        daemons.process: Role.VIEW,
     },
     "Addresses": {
         addresses.list_: Role.VIEW,
@@ -80,6 +87,8 @@ COMMANDS: Final[Mapping[str, Mapping[Command, Role]]] = {
         addresses.reload: Role.ADMINISTER,
         addresses.link_state: Role.ADMINISTER,
         addresses.announce: Role.ADMINISTER,
+        addresses.connection_add: Role.ADMINISTER,
+        addresses.connection_delete: Role.ADMINISTER,
     },
     "Databases": {
         databases.list_: Role.VIEW,
@@ -95,6 +104,10 @@ COMMANDS: Final[Mapping[str, Mapping[Command, Role]]] = {
         databases.mode: Role.ADMINISTER,
         databases.freeze: Role.ADMINISTER,
         databases.thaw: Role.ADMINISTER,
+        databases.seqnum: Role.VIEW,
+        databases.statistics: Role.VIEW,
+        databases.load: Role.ADMINISTER,
+        databases.push: Role.ADMINISTER,
     },
     "Fences": {
         fences.status: Role.VIEW,
@@ -117,6 +130,7 @@ COMMANDS: Final[Mapping[str, Mapping[Command, Role]]] = {
         configuration.apply: Role.ADMINISTER,
         configuration.set_tunable: Role.ADMINISTER,
         configuration.set_log_level: Role.ADMINISTER,
+        configuration.get_tunable: Role.VIEW,
     },
 }
 

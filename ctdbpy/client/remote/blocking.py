@@ -38,6 +38,7 @@ from ctdbpy.client.remote.targets import (
     security,
     unreachable,
 )
+from ctdbpy.wire.records import RecordHeader
 
 P = ParamSpec("P")
 R = TypeVar("R", bound=Answer)
@@ -67,7 +68,8 @@ class Client(services.Blocking):
         self._hosts = hosts
         self._credentials = credentials_for(hosts, credentials)
         self._metadata = metadata(self._credentials)
-        self._channel: grpc.Channel | None = None
+        #: By host. They stay open, because other calls may still use them.
+        self._channels: dict[int, grpc.Channel] = {}
         self._at = 0
         self.cluster = services.ClusterService[services.Blocking](self)
         self.nodes = services.NodesService[services.Blocking](self)
@@ -79,9 +81,8 @@ class Client(services.Blocking):
 
     def close(self) -> None:
         """Close the connection."""
-        if self._channel is not None:
-            self._channel.close()
-            self._channel = None
+        while self._channels:
+            self._channels.popitem()[1].close()
 
     def __enter__(self) -> Self:
         return self
@@ -100,12 +101,11 @@ class Client(services.Blocking):
         assert not args, "arguments have names"
         request = request_of(command, kwargs, str(uuid.uuid4()) if is_change(command) else "")
         is_order = is_change(command)
-        if is_order and len(self._hosts) > 1:
-            self._find_server()
+        at = self._find_server()
         tries = ORDER_TRIES if is_order else len(self._hosts)
         limit_s = self.limit_s if is_order else self.timeout_s
         while True:
-            method = self._connected().unary_unary(
+            method = self._connected(at).unary_unary(
                 PATHS[command],
                 request_serializer=type(request).SerializeToString,
                 response_deserializer=message_class(answer_type(command).__name__).FromString,
@@ -115,11 +115,12 @@ class Client(services.Blocking):
             except grpc.RpcError as error:
                 tries -= 1
                 if error.code() is not grpc.StatusCode.UNAVAILABLE or not tries:
-                    raise error_of(error, self._hosts[self._at]) from None
+                    raise error_of(error, self._hosts[at]) from None
                 if not is_order:
-                    self._go_on()
-                elif not self._is_there():
-                    raise error_of(error, self._hosts[self._at]) from None
+                    self._leave(at)
+                    at = self._find_server()
+                elif not self._is_there(at):
+                    raise error_of(error, self._hosts[at]) from None
             else:
                 return answer_of(answer_type(command), message)  # type: ignore[return-value]
 
@@ -131,10 +132,11 @@ class Client(services.Blocking):
         """
         position, misses = after or "", 0
         while True:
+            at = self._at
             facts = {"after": position, "only_new": only_new and not position}
             try:
-                self._await_server()
-                stream = self._stream("Events/Watch", "EventsWatchRequest", facts, "Event")
+                self._await_server(at)
+                stream = self._stream(at, "Events/Watch", "EventsWatchRequest", facts, "Event")
                 position = begin_of(next(stream)) or position
                 for message in stream:
                     event = answer_of(Event, message)
@@ -146,48 +148,65 @@ class Client(services.Blocking):
                     if misses >= len(self._hosts) and not position:
                         raise unreachable(self._hosts) from None
                 elif error.code() is not grpc.StatusCode.UNAVAILABLE:
-                    raise error_of(error, self._hosts[self._at]) from None
-                self._go_on()
+                    raise error_of(error, self._hosts[at]) from None
+                self._leave(at)
 
     def traverse(self, database: str) -> Iterator[Record]:
         """All records of a database in the whole cluster. Raises ApiError."""
-        facts = {"database": database}
-        try:
-            stream = self._stream("Databases/Traverse", "DatabasesTraverseRequest", facts, "Records")
-            next(stream)
-            for message in stream:
-                for record in message.records:
-                    yield Record(record.key, record.value)
-        except grpc.RpcError as error:
-            raise error_of(error, self._hosts[self._at]) from None
+        for message in self._traverse(database, with_headers=False):
+            for record in message.records:
+                yield Record(record.key, record.value)
 
-    def _await_server(self) -> None:
+    def traverse_with_headers(self, database: str) -> Iterator[tuple[Record, RecordHeader]]:
+        """As `traverse`, with the owner and the sequence number of each record."""
+        for message in self._traverse(database, with_headers=True):
+            for record, header in zip(message.records, message.headers, strict=True):
+                yield (
+                    Record(record.key, record.value),
+                    RecordHeader(header.rsn, header.dmaster, 0, header.flags),
+                )
+
+    def _traverse(self, database: str, *, with_headers: bool) -> Iterator[Any]:
+        facts = {"database": database, "with_headers": with_headers}
+        at = self._find_server()
+        try:
+            stream = self._stream(at, "Databases/Traverse", "DatabasesTraverseRequest", facts, "Records")
+            next(stream)
+            yield from stream
+        except grpc.RpcError as error:
+            raise error_of(error, self._hosts[at]) from None
+
+    def _await_server(self, at: int) -> None:
         """Wait until the host answers. Raises DEADLINE_EXCEEDED if it does not in time."""
         message = new_message("grpc.health.v1.HealthCheckRequest")
-        check: Any = self._connected().unary_unary(
+        check: Any = self._connected(at).unary_unary(
             "/grpc.health.v1.Health/Check", type(message).SerializeToString
         )
         check(message, timeout=READY_S, wait_for_ready=True)
 
-    def _is_there(self) -> bool:
+    def _is_there(self, at: int) -> bool:
         """Whether the host answers again."""
         try:
-            self._await_server()
+            self._await_server(at)
         except grpc.RpcError:
             return False
         return True
 
-    def _find_server(self) -> None:
-        """Go to the next host until one answers. Raises ApiError."""
-        for _ in self._hosts:
-            if self._is_there():
-                return
-            self._go_on()
+    def _find_server(self) -> int:
+        """The next host that answers. A host without power would use up a call's time. Raises ApiError."""
+        first, count = self._at, len(self._hosts)
+        for step in range(count):
+            at = (first + step) % count
+            if count == 1 or self._is_there(at):
+                self._at = at
+                return at
         raise unreachable(self._hosts)
 
-    def _stream(self, method: str, request: str, facts: dict[str, Any], answer: str) -> Iterator[Any]:
+    def _stream(
+        self, at: int, method: str, request: str, facts: dict[str, Any], answer: str
+    ) -> Iterator[Any]:
         message = new_message(request, **facts)
-        stream = self._connected().unary_stream(
+        stream = self._connected(at).unary_stream(
             f"/{PACKAGE}.{method}",
             request_serializer=type(message).SerializeToString,
             response_deserializer=message_class(answer).FromString,
@@ -199,20 +218,20 @@ class Client(services.Blocking):
         finally:
             stream.cancel()
 
-    def _connected(self) -> grpc.Channel:
-        if self._channel is None:
-            address = address_of(self._hosts[self._at])
+    def _connected(self, at: int) -> grpc.Channel:
+        if at not in self._channels:
+            address = address_of(self._hosts[at])
             if self._credentials is None:
-                self._channel = grpc.insecure_channel(address, OPTIONS)
+                self._channels[at] = grpc.insecure_channel(address, OPTIONS)
             else:
                 encrypted, options = security(self._credentials)
-                self._channel = grpc.secure_channel(address, encrypted, options)
-        return self._channel
+                self._channels[at] = grpc.secure_channel(address, encrypted, options)
+        return self._channels[at]
 
-    def _go_on(self) -> None:
-        """The next call goes to the next host."""
-        self.close()
-        self._at = (self._at + 1) % len(self._hosts)
+    def _leave(self, at: int) -> None:
+        """The next call goes to the next host, unless another call has moved on already."""
+        if self._at == at:
+            self._at = (self._at + 1) % len(self._hosts)
 
 
 def credentials_for(

@@ -20,7 +20,7 @@ from ctdbpy.errors import ClientError, ConfigError
 VARIABLE: Final = "CTDBPY_CREDENTIALS"
 _DEFAULT: Final = "~/.config/ctdbpy/credentials.pem"
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z ]+)-----.*?-----END \1-----\n?", re.DOTALL)
-_TOKEN: Final = re.compile(r"^Token: (\S+)$", re.MULTILINE)
+_TOKEN: Final = re.compile(r"^[ \t]*Token:[ \t]*(\S+)[ \t]*$", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)

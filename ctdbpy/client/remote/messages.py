@@ -20,6 +20,7 @@ from google.protobuf.message import Message
 from ctdbpy.client.commands.answers import Answer
 from ctdbpy.client.commands.table import COMMANDS, Command, method_name
 from ctdbpy.client.remote.schema import SCHEMA
+from ctdbpy.errors import ClientError
 
 A = TypeVar("A", bound=Answer)
 
@@ -83,7 +84,10 @@ def answer_type(command: Command) -> type[Answer]:
 def request_of(command: Command, facts: Mapping[str, object], request_id: str = "") -> Message:
     """The request for a command with these arguments."""
     message = request_class(command)()
-    _fill(message, facts)
+    try:
+        _fill(message, facts)
+    except ValueError as error:
+        raise ClientError(f"cannot send this to the API: {error}") from None
     if request_id:
         setattr(message, REQUEST_ID, request_id)
     return message

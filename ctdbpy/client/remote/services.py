@@ -16,6 +16,7 @@ from ctdbpy.client.commands import (
     cluster,
     configuration,
     counters,
+    daemons,
     databases,
     fences,
     nodes,
@@ -111,6 +112,12 @@ class NodesService(Service[C]):
     set_role = Method(nodes.set_role)
     shutdown = Method(nodes.shutdown)
     confirm_off = Method(nodes.confirm_off)
+    reload = Method(daemons.reload)
+    statistics_reset = Method(counters.statistics_reset)
+    statistics = Method(counters.statistics)
+    runstate = Method(daemons.runstate)
+    pid = Method(daemons.pid)
+    process = Method(daemons.process)
 
 
 class AddressesService(Service[C]):
@@ -127,6 +134,8 @@ class AddressesService(Service[C]):
     reload = Method(addresses.reload)
     link_state = Method(addresses.link_state)
     announce = Method(addresses.announce)
+    connection_add = Method(addresses.connection_add)
+    connection_delete = Method(addresses.connection_delete)
 
 
 class DatabasesService(Service[C]):
@@ -145,6 +154,10 @@ class DatabasesService(Service[C]):
     mode = Method(databases.mode)
     freeze = Method(databases.freeze)
     thaw = Method(databases.thaw)
+    seqnum = Method(databases.seqnum)
+    statistics = Method(databases.statistics)
+    load = Method(databases.load)
+    push = Method(databases.push)
 
 
 class FencesService(Service[C]):
@@ -172,3 +185,4 @@ class ConfigurationService(Service[C]):
     apply = Method(configuration.apply)
     set_tunable = Method(configuration.set_tunable)
     set_log_level = Method(configuration.set_log_level)
+    get_tunable = Method(configuration.get_tunable)

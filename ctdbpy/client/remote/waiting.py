@@ -40,6 +40,7 @@ from ctdbpy.client.remote.targets import (
     security,
     unreachable,
 )
+from ctdbpy.wire.records import RecordHeader
 
 P = ParamSpec("P")
 R = TypeVar("R", bound=Answer)
@@ -67,7 +68,8 @@ class AsyncClient(services.Waiting):
         self._hosts = hosts
         self._credentials = credentials_for(hosts, credentials)
         self._metadata = metadata(self._credentials)
-        self._channel: grpc.aio.Channel | None = None
+        #: By host. They stay open, because other calls may still use them.
+        self._channels: dict[int, grpc.aio.Channel] = {}
         self._at = 0
         self.cluster = services.ClusterService[services.Waiting](self)
         self.nodes = services.NodesService[services.Waiting](self)
@@ -79,9 +81,8 @@ class AsyncClient(services.Waiting):
 
     async def close(self) -> None:
         """Close the connection."""
-        if self._channel is not None:
-            await self._channel.close()
-            self._channel = None
+        while self._channels:
+            await self._channels.popitem()[1].close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -102,12 +103,11 @@ class AsyncClient(services.Waiting):
         assert not args, "arguments have names"
         request = request_of(command, kwargs, str(uuid.uuid4()) if is_change(command) else "")
         is_order = is_change(command)
-        if is_order and len(self._hosts) > 1:
-            await self._find_server()
+        at = await self._find_server()
         tries = ORDER_TRIES if is_order else len(self._hosts)
         limit_s = self.limit_s if is_order else self.timeout_s
         while True:
-            method = self._connected().unary_unary(
+            method = self._connected(at).unary_unary(
                 PATHS[command],
                 request_serializer=type(request).SerializeToString,
                 response_deserializer=message_class(answer_type(command).__name__).FromString,
@@ -117,11 +117,12 @@ class AsyncClient(services.Waiting):
             except grpc.RpcError as error:
                 tries -= 1
                 if error.code() is not grpc.StatusCode.UNAVAILABLE or not tries:
-                    raise error_of(error, self._hosts[self._at]) from None
+                    raise error_of(error, self._hosts[at]) from None
                 if not is_order:
-                    await self._go_on()
-                elif not await self._is_there():
-                    raise error_of(error, self._hosts[self._at]) from None
+                    self._leave(at)
+                    at = await self._find_server()
+                elif not await self._is_there(at):
+                    raise error_of(error, self._hosts[at]) from None
             else:
                 return answer_of(answer_type(command), message)  # type: ignore[return-value]
 
@@ -133,10 +134,11 @@ class AsyncClient(services.Waiting):
         """
         position, misses = after or "", 0
         while True:
+            at = self._at
             facts = {"after": position, "only_new": only_new and not position}
             try:
-                await self._await_server()
-                stream = self._stream("Events/Watch", "EventsWatchRequest", facts, "Event")
+                await self._await_server(at)
+                stream = self._stream(at, "Events/Watch", "EventsWatchRequest", facts, "Event")
                 position = begin_of(await anext(stream)) or position
                 async for message in stream:
                     event = answer_of(Event, message)
@@ -146,50 +148,66 @@ class AsyncClient(services.Waiting):
                 misses += 1
                 if misses >= len(self._hosts) and not position:
                     raise unreachable(self._hosts) from None
-                await self._go_on()
+                self._leave(at)
             except grpc.RpcError as error:
                 if error.code() is not grpc.StatusCode.UNAVAILABLE:
-                    raise error_of(error, self._hosts[self._at]) from None
-                await self._go_on()
+                    raise error_of(error, self._hosts[at]) from None
+                self._leave(at)
 
     async def traverse(self, database: str) -> AsyncIterator[Record]:
         """All records of a database in the whole cluster. Raises ApiError."""
-        facts = {"database": database}
+        async for message in self._traverse(database, with_headers=False):
+            for record in message.records:
+                yield Record(record.key, record.value)
+
+    async def traverse_with_headers(self, database: str) -> AsyncIterator[tuple[Record, RecordHeader]]:
+        """As `traverse`, with the owner and the sequence number of each record."""
+        async for message in self._traverse(database, with_headers=True):
+            for record, header in zip(message.records, message.headers, strict=True):
+                yield (
+                    Record(record.key, record.value),
+                    RecordHeader(header.rsn, header.dmaster, 0, header.flags),
+                )
+
+    async def _traverse(self, database: str, *, with_headers: bool) -> AsyncIterator[Any]:
+        facts = {"database": database, "with_headers": with_headers}
+        at = await self._find_server()
         try:
-            stream = self._stream("Databases/Traverse", "DatabasesTraverseRequest", facts, "Records")
+            stream = self._stream(at, "Databases/Traverse", "DatabasesTraverseRequest", facts, "Records")
             await anext(stream)
             async for message in stream:
-                for record in message.records:
-                    yield Record(record.key, record.value)
+                yield message
         except grpc.RpcError as error:
-            raise error_of(error, self._hosts[self._at]) from None
+            raise error_of(error, self._hosts[at]) from None
 
-    async def _await_server(self) -> None:
+    async def _await_server(self, at: int) -> None:
         """Wait until the host answers. Raises TimeoutError if it does not in time."""
         async with asyncio.timeout(READY_S):
-            await self._connected().channel_ready()
+            await self._connected(at).channel_ready()
 
-    async def _is_there(self) -> bool:
+    async def _is_there(self, at: int) -> bool:
         """Whether the host answers again."""
         try:
-            await self._await_server()
+            await self._await_server(at)
         except TimeoutError:
             return False
         return True
 
-    async def _find_server(self) -> None:
-        """Go to the next host until one answers. Raises ApiError."""
-        for _ in self._hosts:
-            if await self._is_there():
-                return
-            await self._go_on()
+    async def _find_server(self) -> int:
+        """The next host that answers. A host without power would use up a call's time. Raises ApiError."""
+        first, count = self._at, len(self._hosts)
+        for step in range(count):
+            at = (first + step) % count
+            if count == 1 or await self._is_there(at):
+                self._at = at
+                return at
         raise unreachable(self._hosts)
 
     async def _stream(
-        self, method: str, request: str, facts: dict[str, Any], answer: str
+        self, at: int, method: str, request: str, facts: dict[str, Any], answer: str
     ) -> AsyncIterator[Any]:
         message = new_message(request, **facts)
-        stream = self._connected().unary_stream(
+        stream = self._connected(at).unary_stream(
             f"/{PACKAGE}.{method}",
             request_serializer=type(message).SerializeToString,
             response_deserializer=message_class(answer).FromString,
@@ -202,17 +220,17 @@ class AsyncClient(services.Waiting):
         finally:
             stream.cancel()
 
-    def _connected(self) -> grpc.aio.Channel:
-        if self._channel is None:
-            address = address_of(self._hosts[self._at])
+    def _connected(self, at: int) -> grpc.aio.Channel:
+        if at not in self._channels:
+            address = address_of(self._hosts[at])
             if self._credentials is None:
-                self._channel = grpc.aio.insecure_channel(address, OPTIONS)
+                self._channels[at] = grpc.aio.insecure_channel(address, OPTIONS)
             else:
                 encrypted, options = security(self._credentials)
-                self._channel = grpc.aio.secure_channel(address, encrypted, options)
-        return self._channel
+                self._channels[at] = grpc.aio.secure_channel(address, encrypted, options)
+        return self._channels[at]
 
-    async def _go_on(self) -> None:
-        """The next call goes to the next host."""
-        await self.close()
-        self._at = (self._at + 1) % len(self._hosts)
+    def _leave(self, at: int) -> None:
+        """The next call goes to the next host, unless another call has moved on already."""
+        if self._at == at:
+            self._at = (self._at + 1) % len(self._hosts)

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import math
 import os
 import re
@@ -19,7 +21,8 @@ import grpc
 import pytest
 from google.protobuf.descriptor import FieldDescriptor
 
-from ctdbpy.api.client import ApiError, Client, Credentials
+from ctdbpy.api.client import ApiError, AsyncClient, Client, Credentials
+from ctdbpy.cli.ctdbctl import main
 from ctdbpy.client import grants
 from ctdbpy.client.commands import cluster, nodes
 from ctdbpy.client.commands.databases import Record
@@ -34,6 +37,7 @@ from ctdbpy.client.remote.messages import (
     request_of,
 )
 from ctdbpy.client.remote.targets import begin_of
+from tests.unit.cli.test_json_fields import fields as paths_in
 from tests.unit.daemon.conftest import LIMIT_S, Daemon, own_network, wait_until
 
 
@@ -113,6 +117,7 @@ def test_a_role_allows_what_it_says_and_no_more(api: Api, with_token: bool) -> N
         with pytest.raises(ApiError, match="it needs the role 'operate', and yours is 'view'") as refused:
             client.nodes.disable(node=0)
         assert refused.value.code == "role_too_low"
+    assert "viewer (view) at 127.0.0.1: Nodes.Disable: refused" in api.audit_log.read_text()
     operator = api.credentials("operator", Role.OPERATE, with_token=with_token)
     with Client(api.host, credentials=operator) as client:
         assert client.nodes.enable(node=0).done == "node 0 was not disabled"
@@ -338,3 +343,88 @@ def test_ctdbctl_works_from_another_computer(api: Api, tmp_path: Path) -> None:
     assert ctdbctl("node", "enable", "0").stdout == "node 0 was not disabled\n"
     assert "cannot do this over the API" in ctdbctl("node", "memory").stderr
     assert "make them on a node" in ctdbctl("status", credentials=tmp_path / "missing").stderr
+
+
+#: Their answers do not change from one moment to the next.
+STEADY = """
+node pnn; node pid; node runstate; node process 1; node role; node reload -y; node statistics-reset -y
+db list; db seqnum same.tdb; db cat same.tdb; db keys same.tdb; db get same.tdb a; db push moving.tdb a b
+ip list -n 0; tunable get monitorinterval; tunable list; config show --running; log level; fence status
+"""
+MOVING = "status; node statistics; db statistics same.tdb; top --count 1 --interval 0.2"
+
+
+def test_ctdbctl_answers_the_same_through_the_api(api, capfd, monkeypatch):
+    monkeypatch.setenv("CTDB_TEST_MODE", "1")
+    monkeypatch.setenv("CTDB_BASE", str(api.daemon.base))
+    with Client(api.unix) as client:
+        client.databases.attach(database="same.tdb", kind="persistent")
+        client.databases.attach(database="moving.tdb")
+        client.databases.load(database="same.tdb", records=(Record(b"a", b"\xff"),))
+
+    def both(line: str) -> Iterator[Any]:
+        for way in (("--socket", str(api.daemon.socket)), ("--api", api.unix)):
+            code = main([*way, "--json", *line.split()])
+            said = capfd.readouterr()
+            assert said.out, (line, said.err)
+            yield code, json.loads(said.out)
+
+    for line in re.split("[;\n]", STEADY.strip()):
+        here, there = both(line)
+        assert here == there, line
+    for line in MOVING.split(";"):
+        here, there = (set(paths_in(answer)) for _code, answer in both(line))
+        assert here == there, line
+
+
+@pytest.mark.parametrize(
+    "line", ["script disable 10.own", "event list", "log show", "cluster key make", "node file"]
+)
+def test_with_api_ctdbctl_leaves_its_own_computer_alone(line, tmp_path, monkeypatch, capfd):
+    monkeypatch.setenv("CTDB_TEST_MODE", "1")
+    monkeypatch.setenv("CTDB_BASE", str(tmp_path))
+    script = tmp_path / "events/legacy/10.own.script"
+    script.parent.mkdir(parents=True)
+    script.touch(0o700)
+    assert main(["--api", f"unix:{tmp_path}/none", *line.split()]) == 1
+    assert "cannot do this over the API" in capfd.readouterr().err
+    assert os.access(script, os.X_OK)
+
+
+def test_a_transaction_stores_nothing_if_a_record_has_changed(api: Api) -> None:
+    with Client(api.unix) as client:
+        client.databases.attach(database="count.tdb", kind="persistent")
+        missing = (Record(b"n", b""),)
+        client.databases.load(database="count.tdb", records=(Record(b"n", b"1"),), expected=missing)
+        with pytest.raises(ApiError) as refused:
+            client.databases.load(database="count.tdb", records=(Record(b"n", b"2"),), expected=missing)
+        assert refused.value.code == "conflict"
+        assert client.databases.get(database="count.tdb", key=b"n").value == b"1"
+
+
+def test_questions_pass_over_a_silent_host_also_many_at_once(api: Api) -> None:
+    credentials = api.credentials("patient", Role.VIEW)
+
+    async def ask(hosts: tuple[str, str]) -> list[int | None]:
+        async with AsyncClient(*hosts, credentials=credentials, timeout_s=10) as client:
+            return [
+                each.leader for each in await asyncio.gather(*(client.cluster.leader() for _ in range(4)))
+            ]
+
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        hosts = f"127.0.0.1:{silent.getsockname()[1]}", api.host
+        with Client(*hosts, credentials=credentials, timeout_s=10) as client:
+            assert client.cluster.leader().leader == 0
+        assert asyncio.run(ask(hosts)) == [0] * 4
+
+
+def test_a_second_server_leaves_the_first_its_socket(api: Api) -> None:
+    second = subprocess.run(
+        [sys.executable, "-P", "-m", "ctdbpy.api.server", "--audit-log", ""],
+        env={**os.environ, "CTDB_TEST_MODE": "1", "CTDB_BASE": str(api.daemon.base)},
+        capture_output=True,
+        timeout=60,
+        check=False,
+    )
+    assert second.returncode == 1
+    assert (api.daemon.base / "run/api.socket").exists()

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from ctdbpy.cli.db_records import push_record
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import attach, read_all, replace_records
 from ctdbpy.client.nodes import Cluster as Nodes
+from ctdbpy.client.records import push_record
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError
 from ctdbpy.store.tdb import Tdb

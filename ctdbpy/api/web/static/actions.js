@@ -47,6 +47,7 @@ export function menu(number) {
 function isFitting(name, node) {
   if (node.state.includes("DISCONNECTED")) return name === "confirm-off";
   if (name === "confirm-off") return false;
+  if (name === "shutdown") return true;
   if (name === "resume") return /STOPPED|DISABLED|BANNED/.test(node.state);
   if (name === "disable") return !/STOPPED|DISABLED|BANNED/.test(node.state);
   return !/STOPPED|BANNED/.test(node.state);
@@ -66,6 +67,7 @@ export function act(name, number) {
   const choice = {
     ban: () => h("p", {}, h("label", {}, "For how long? ", h("select", { id: "seconds" }, BANS.map(([words, value]) => h("option", { value }, words))))),
     "confirm-off": () => h("p", {}, "Make sure first that it is off. A node that still runs may overwrite what clients write through other nodes from now on."),
+    shutdown: () => h("p", {}, "This page cannot start it again: that needs 'systemctl start ctdbpyd' on the node."),
     drain: () => h("p", {}, h("label", {}, h("input", { id: "force", type: "checkbox" }), " Go on if clients stay, or if no other node can serve an address")),
   }[name]?.();
   dialog(`${action.title}: ${nodeName(node)}`, [h("p", {}, `${question}.`), choice], [
@@ -83,7 +85,7 @@ export function actSurely(name, number) {
 // An action for the whole cluster.
 export function askForAll(name) {
   const action = actionOf(name);
-  dialog(`${action.title} addresses`, [h("p", {}, action.about), h("p", { class: "note" }, "Clients of addresses that move connect again.")],
+  dialog(action.title, [h("p", {}, action.about), name === "distribute" && h("p", { class: "note" }, "Clients of addresses that move connect again.")],
     [h("button", { type: "button", class: "main", "data-now": name }, action.title)]);
 }
 

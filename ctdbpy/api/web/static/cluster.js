@@ -52,11 +52,13 @@ export function showNodes(status, figures) {
       h("tbody", {}, status.nodes.map((node) => nodeRow(node, figures?.[node.node], status)))),
   );
   show(byId("facts"),
-    mayAct() && status.nodes.some((node) => node.addresses.length)
-      ? h("p", { class: "more", "data-key": "all" }, h("button", { type: "button", "data-all": "distribute" }, "Distribute addresses…"))
+    mayAct()
+      ? h("p", { class: "more", "data-key": "all" },
+          status.nodes.some((node) => node.addresses.length) && h("button", { type: "button", "data-all": "distribute" }, "Distribute addresses…"),
+          h("button", { type: "button", "data-all": "recover" }, "Run a recovery…"))
       : null,
     qualified(status.qualification),
-    status.quorum ? h("p", { class: "note" }, `To serve, nodes need ${status.quorum.needed}. `, named(status.quorum.waits) ?? "") : null,
+    status.quorum ? h("p", { class: "note" }, `To serve, nodes need ${named(status.quorum.needed)}. `, named(status.quorum.waits) ?? "") : null,
     status.notes.filter((note) => note !== status.qualification?.text).map((note) => h("p", { class: "note" }, `Note: ${named(note)}.`)));
 }
 
@@ -122,8 +124,9 @@ function nodeRow(node, figures, status) {
     h("td", { "data-title": "Latency", class: "number", title: "How long a call takes, on average" }, milliseconds(figures?.latency_s)),
     h("td", { class: "acts" },
       !mayAct() || (node.state.includes("DISCONNECTED") && session.role !== "administer") ? null
-        : isOut ? h("button", { type: "button", "data-act": "resume", "data-node": node.node, "aria-label": `Resume ${nodeName(node)}` }, "Resume")
-          : h("button", { type: "button", "data-menu": node.node, "aria-label": `Actions for ${nodeName(node)}` }, "Actions…")));
+        : [
+          isOut && h("button", { type: "button", "data-key": "resume", "data-act": "resume", "data-node": node.node, "aria-label": `Resume ${nodeName(node)}` }, "Resume"), " ",
+          h("button", { type: "button", "data-key": "menu", "data-menu": node.node, "aria-label": `Actions for ${nodeName(node)}` }, "Actions…")]));
 }
 
 function addressList(addresses, key, most) {

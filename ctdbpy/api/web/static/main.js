@@ -8,6 +8,7 @@ import * as graphs from "./graphs.js";
 import * as incidents from "./incidents.js";
 import { showScripts } from "./scripts.js";
 import { follow, logIn, logOut, session, tokenOfLink } from "./session.js";
+import { showDatabases, showFences } from "./storage.js";
 
 let status = null;
 let seenAt = null;
@@ -73,6 +74,8 @@ const TAKE = {
   scripts(data) {
     runs = data.runs;
   },
+  fences: showFences,
+  databases: showDatabases,
   tasks: (data) => actions.know({ tasks: data.tasks }),
 };
 

@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Which commands of `ctdbctl` work with `--api`.
+
+The others use the files, processes or sockets of their own computer. With `--api` they would act on
+the administrator's own computer, so they are refused before they begin.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import click
+
+from ctdbpy.errors import ClientError
+
+#: The commands and groups that work, each with its exceptions.
+_WORKING: Final[Mapping[str, tuple[str, ...]]] = {
+    **dict.fromkeys(("status", "why", "events", "top", "tunable", "fence", "completion"), ()),
+    "node": ("exec", "push", "file", "memory", "port-free"),
+    "ip": ("gateway", "kill", "wake"),
+    "db": ("backup", "restore", "show-backup", "file-get", "file-put"),
+    **dict.fromkeys(("script", "event"), ("list", "enable", "disable")),
+    "cluster": ("init", "new-host", "key"),
+    "config": ("import",),
+    "log": ("show",),
+}
+
+
+def only_on_a_node() -> ClientError:
+    """The error for a command or an option that does not work with `--api`."""
+    return ClientError(
+        "cannot do this over the API: run it on a node; docs/api.md lists what works with --api"
+    )
+
+
+def need_remote(context: click.Context) -> None:
+    """Raise ClientError unless the command of this context works with `--api`."""
+    words: list[str] = []
+    while context.parent is not None:
+        words.insert(0, context.info_name or "")
+        context = context.parent
+    if words[0] not in _WORKING or set(words[1:2]) & set(_WORKING[words[0]]):
+        raise only_on_a_node()
