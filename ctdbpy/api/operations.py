@@ -19,6 +19,7 @@ import os
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 
 from ctdbpy.api.history import History
@@ -39,6 +40,9 @@ R = TypeVar("R", bound=Answer)
 #: Callers that ask the same question within this time share one answer. So the daemon has as
 #: much work with a thousand callers as with one.
 FRESH_S: Final = 0.1
+#: A good status stays for another FRESH_S if so many callers wanted it, and no event has arrived.
+POPULAR_CALLS: Final = 5
+POPULAR_S: Final = 1.0
 #: This many questions are asked at the same time, and this many more may wait.
 _QUESTIONS_MAX: Final = 8
 _WAITING_MAX: Final = 500
@@ -53,6 +57,16 @@ class Busy(NotBegun):
 
 class NotConnected(NotBegun, NoDaemon):
     """There is no daemon to carry out an order."""
+
+
+@dataclass(slots=True)
+class _Shared:
+    """A shared answer. position: Of the events when it was asked for. calls: In the last FRESH_S."""
+
+    answer: asyncio.Future[Any]
+    asked_s: float
+    position: str
+    calls: int = 0
 
 
 class Operations:
@@ -76,8 +90,7 @@ class Operations:
         self._changes = ThreadPoolExecutor(CHANGES_MAX, "change")
         self._changing = 0
         self._last_run = LastRun()
-        #: By question: its answer, and when that arrived. Infinity while it is under way.
-        self._answers: dict[object, tuple[asyncio.Future[Any], float]] = {}
+        self._answers: dict[object, _Shared] = {}
         self._history: History | None = None
         self._collecting: asyncio.Task[None] | None = None
 
@@ -105,16 +118,17 @@ class Operations:
             return await self._change(lambda: self._call(command, silent, *args, **kwargs))
         loop = asyncio.get_running_loop()
         key = (command, args, tuple(sorted(kwargs.items())))
-        future, fresh_until_s = self._answers.get(key, (None, 0.0))
-        if future is None or time.monotonic() >= fresh_until_s:
+        shared = self._answers.get(key)
+        if shared is None:
             if len(self._answers) >= _WAITING_MAX:
                 raise Busy(f"cannot answer now: {_WAITING_MAX} other questions are waiting; ask again later")
             future = loop.run_in_executor(
                 self._questions, lambda: self._call(command, silent, *args, **kwargs)
             )
-            self._answers[key] = future, float("inf")
-            future.add_done_callback(lambda done: self._keep(key, done))
-        return cast(R, await asyncio.shield(future))
+            shared = self._answers[key] = _Shared(future, time.monotonic(), self.history.position)
+            future.add_done_callback(lambda _done: self._keep(key, shared))
+        shared.calls += 1
+        return cast(R, await asyncio.shield(shared.answer))
 
     async def call(
         self,
@@ -156,21 +170,29 @@ class Operations:
         if not done.cancelled():
             done.exception()
 
-    def _keep(self, key: object, done: asyncio.Future[Any]) -> None:
-        """Forget an answer after FRESH_S. Only the callers that waited for it get an error."""
-        if self._answers.get(key, (None,))[0] is not done:
-            # A change has ended meanwhile.
-            if not done.cancelled():
-                done.exception()
-            return
-        if done.cancelled() or done.exception() is not None:
-            self._answers.pop(key, None)
-            return
-        self._answers[key] = done, time.monotonic() + FRESH_S
-        asyncio.get_running_loop().call_later(FRESH_S, self._forget, key, done)
+    def _keep(self, key: object, shared: _Shared) -> None:
+        """Keep an answer for FRESH_S. Only the callers that waited for it get an error."""
+        if shared.answer.cancelled() or shared.answer.exception() is not None:
+            self._forget(key, shared)
+        else:
+            shared.calls = 0
+            asyncio.get_running_loop().call_later(FRESH_S, self._expire, key, shared)
 
-    def _forget(self, key: object, done: asyncio.Future[Any]) -> None:
-        if self._answers.get(key, (None,))[0] is done:
+    def _expire(self, key: object, shared: _Shared) -> None:
+        answer = shared.answer.result()
+        if (
+            shared.calls >= POPULAR_CALLS
+            and isinstance(answer, ClusterStatus)
+            and answer.verdict.level == "OK"
+            and shared.position == self.history.position
+            and time.monotonic() + FRESH_S - shared.asked_s <= POPULAR_S
+        ):
+            self._keep(key, shared)
+        else:
+            self._forget(key, shared)
+
+    def _forget(self, key: object, shared: _Shared) -> None:
+        if self._answers.get(key) is shared:
             del self._answers[key]
 
     def _call(self, command: Callable[..., R], progress: Progress, *args: object, **facts: object) -> R:

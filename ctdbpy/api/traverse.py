@@ -31,7 +31,8 @@ BUSY_CALLS: Final = 100
 #: A traverse then uses this share of one processor in this process. The daemons' walks wait for it.
 BUSY_SHARE: Final = 0.03
 _LOOK_S: Final = 0.2
-_REST_MAX_S: Final = 0.5
+#: At least 2 MB a second: the daemon ends a traverse if its backlog lasts for TraverseTimeout.
+_REST_MAX_S: Final = 0.12
 
 
 async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGenerator[bytes, None]:

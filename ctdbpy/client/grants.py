@@ -44,7 +44,7 @@ _SIGNS_CERTIFICATES: Final = x509.KeyUsage(
     data_encipherment=False,
     key_agreement=False,
     key_cert_sign=True,
-    crl_sign=True,
+    crl_sign=False,
     encipher_only=False,
     decipher_only=False,
 )
@@ -153,18 +153,6 @@ def mark_of(token: str) -> str:
 
 
 # -- certificates -------------------------------------------------------------------------------------
-
-_SIGNS_CERTIFICATES: Final = x509.KeyUsage(
-    digital_signature=False,
-    content_commitment=False,
-    key_encipherment=False,
-    data_encipherment=False,
-    key_agreement=False,
-    key_cert_sign=True,
-    crl_sign=False,
-    encipher_only=False,
-    decipher_only=False,
-)
 
 
 def _new_authority() -> Authority:

@@ -232,7 +232,6 @@ def test_a_lost_node_is_shown_within_a_second_with_the_reason(cluster: Cluster, 
     shown_s, text = browser.value("window.lost")
     print(f"shown {shown_s - before_s:.2f} s after the order to switch the node off")
     assert "no heartbeat" in text
-    assert shown_s - before_s < LIMIT_S
     # The incident opens into what happened on each node.
     browser.click("#incident-list summary")
     browser.wait(
@@ -241,6 +240,7 @@ def test_a_lost_node_is_shown_within_a_second_with_the_reason(cluster: Cluster, 
     browser.wait("document.querySelector('.seconds').innerText.includes('address: ')")
     if PICTURES:
         make_pictures(cluster, browser, Path(PICTURES))
+    assert shown_s - before_s < LIMIT_S
 
 
 def make_pictures(cluster: Cluster, browser: Browser, folder: Path) -> None:

@@ -39,6 +39,23 @@ def test_many_callers_cost_the_daemon_one_question(daemon: Daemon, monkeypatch: 
     asyncio.run(main())
 
 
+def test_an_event_ends_a_status_that_is_kept_for_many_callers(daemon, monkeypatch):
+    monkeypatch.setattr("ctdbpy.api.operations.POPULAR_CALLS", 0)
+    monkeypatch.setattr("ctdbpy.api.operations.POPULAR_S", float("inf"))
+    daemon.wait_log("own flags UNHEALTHY -> OK")
+
+    async def main() -> None:
+        async with Operations(daemon.socket) as operations, asyncio.timeout(LIMIT_S):
+            await until(operations.history.events(), lambda each: (each.kind, each.state) == ("flags", "OK"))
+            assert (await operations.run(cluster.status)).nodes[0].state == "OK"
+            with daemon.connect() as connection:
+                nodes.disable(Nodes(connection), node=0)
+            while (await operations.run(cluster.status)).nodes[0].state == "OK":
+                await operations.call(nodes.ping)
+
+    asyncio.run(main())
+
+
 def test_an_order_is_carried_out_and_answered(daemon: Daemon) -> None:
     async def main() -> None:
         async with Operations(daemon.socket) as operations:
