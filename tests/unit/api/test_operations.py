@@ -12,7 +12,7 @@ import pytest
 from ctdbpy.api.history import History
 from ctdbpy.api.operations import Operations
 from ctdbpy.api.positions import parse_position
-from ctdbpy.client.commands import cluster, nodes
+from ctdbpy.client.commands import cluster, daemons, nodes
 from ctdbpy.client.commands.reasons import Event
 from ctdbpy.client.commands.table import Role
 from ctdbpy.client.nodes import Cluster as Nodes
@@ -146,3 +146,15 @@ def test_what_is_no_position_is_refused(text: str) -> None:
 
     asyncio.run(main())
     assert parse_position("") == {}
+
+
+def test_the_nodes_are_reloaded_only_without_dry_run(daemon):
+    file = daemon.base / "nodes"
+    own = file.read_text().split()[0]
+    file.write_text(f"{own}\n{own.rpartition('.')[0]}.2\n")
+    with daemon.connect() as connection:
+        asked = Nodes(connection)
+        (change,) = daemons.reload(asked, dry_run=True).changes
+        assert change.endswith("is new") and len(asked.nodes()) == 1
+        assert daemons.reload(asked).changes == (change,)
+        assert len(asked.nodes()) == 2
