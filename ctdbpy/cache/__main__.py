@@ -4,48 +4,84 @@
 from __future__ import annotations
 
 import argparse
+import itertools
 import json
 import logging
+import logging.handlers
+import math
 import os
 import re
+import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
-from ctdbpy.cache import serving
+from ctdbpy.cache import control, fstab, reports, serving
 from ctdbpy.cache.serving import Order
 from ctdbpy.errors import ServiceError
+from ctdbpy.host.notify import Notifier
 
 _UNITS: Final = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _NFS_PORT: Final = 2049
+_LOG_FORMAT: Final = "ctdbpy-cache: %(message)s"
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the program. Returns its exit code."""
-    given = _parser().parse_args(argv)
+    words = list(sys.argv[1:] if argv is None else argv)
+    if words and "/" in words[0]:  # mount(8) gives a source where people give a command
+        words = fstab.translate(words)
+    given = _parser().parse_args(words)
     try:
-        if given.command == "status":
-            return _status(given)
-        return _mount(given)
+        code: int = given.run(given)
     except ServiceError as error:
-        print(f"ctdbpy-cache: {error}", file=sys.stderr)
+        _complain(str(error))
         return 1
+    except KeyboardInterrupt:
+        return 128 + signal.SIGINT
+    except BrokenPipeError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return 128 + signal.SIGPIPE
+    return code
 
 
 def size(text: str) -> int:
-    """Bytes from `500M` or `20G`. Raises ArgumentTypeError."""
-    found = re.fullmatch(r"(\d+)([KMGT]?)", text.upper())
-    if not found:
+    """Bytes from `500M` or `1.5 GB`. Raises ArgumentTypeError."""
+    found = re.fullmatch(r"(\d+(?:\.\d+)?) *([KMGT]?)(?:I?B)?", text.strip().upper())
+    if not found or float(found[1]) * _UNITS[found[2]] >= 1 << 63:
         raise argparse.ArgumentTypeError(f"'{text}' is not a size like 500M or 20G")
-    return int(found[1]) * _UNITS[found[2]]
+    return int(float(found[1]) * _UNITS[found[2]])
 
 
 def source(text: str) -> tuple[str, str]:
-    """Host and path from `nas:/export` or `[2001:db8::1]:/export`. Raises ArgumentTypeError."""
-    found = re.fullmatch(r"(?:\[(?P<six>[^]]+)\]|(?P<host>[^:/]+)):(?P<path>/.*)", text)
-    if not found:
-        raise argparse.ArgumentTypeError(f"'{text}' is not HOST:/PATH")
-    return found["six"] or found["host"], found["path"]
+    """Host and path from `nas:/export`, `[2001:db8::1]:/export` or `/mnt/nas`. Raises ArgumentTypeError."""
+    if found := re.fullmatch(r"(?:\[(?P<six>[^]]+)\]|(?P<host>[^:/]+)):(?P<path>/.*)", text):
+        return found["six"] or found["host"], found["path"]
+    if not os.path.isdir(text):
+        raise argparse.ArgumentTypeError(f"'{text}' is neither HOST:/PATH nor a directory")
+    return "", os.path.realpath(text)
+
+
+def port(text: str) -> int:
+    """A port of TCP. Raises ArgumentTypeError."""
+    if not text.strip().isdecimal() or int(text) > 0xFFFF:
+        raise argparse.ArgumentTypeError(f"'{text}' is not a port")
+    return int(text)
+
+
+def address(text: str) -> tuple[str, int]:
+    """Host and port from `9726` or `192.0.2.1:9726`. Raises ArgumentTypeError."""
+    host, _, number = text.rpartition(":")
+    return host.strip("[]") or "127.0.0.1", port(number)
+
+
+def amount(text: str) -> float:
+    """A number that is not negative. Raises ValueError or ArgumentTypeError."""
+    if not 0 <= float(text) < math.inf:
+        raise argparse.ArgumentTypeError(f"'{text}' is not a number of 0 or more")
+    return float(text)
 
 
 def _mount(given: argparse.Namespace) -> int:
@@ -61,10 +97,19 @@ def _mount(given: argparse.Namespace) -> int:
         keep_free_percent=given.keep_free,
         max_age_s=given.max_age,
         fails_when_cut=given.when_cut == "fail",
+        writes_back=given.write_back,
+        api_hosts=tuple(given.api),
+        api_path=given.api_path or path,
+        credentials=given.credentials and os.path.abspath(given.credentials),
+        metrics=given.metrics,
+        flags=tuple(given.flag),
     )
-    logging.basicConfig(level=logging.INFO, format="ctdbpy-cache: %(message)s")
+    _check(order)
+    logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT)
+    os.chdir("/")
     if given.foreground:
-        return serving.serve(order, None)
+        notifier = Notifier.take(os.environ)
+        return serving.serve(order, lambda: notifier.ready(f"mounted {order.source}"))
     ready, mounted = os.pipe()
     if os.fork():
         os.close(mounted)
@@ -72,33 +117,93 @@ def _mount(given: argparse.Namespace) -> int:
         return 0 if os.read(ready, 1) else 1
     os.close(ready)
     os.setsid()
-    code = 1
-    try:
-        code = serving.serve(order, mounted)
-    except ServiceError as error:
-        logging.getLogger("ctdbpy.cache").error("%s", error)
-    finally:
-        os._exit(code)
+    return serving.serve(order, lambda: _detach(mounted))
+
+
+def _check(order: Order) -> None:
+    if Path(order.directory).is_relative_to(order.place):
+        raise ServiceError(f"cannot keep the cache in '{order.directory}': that is below the mount point")
+    if order.credentials and not order.api_hosts:
+        raise ServiceError("cannot use --credentials without --api")
+    if order.host:
+        return
+    if order.writes_back:
+        raise ServiceError("cannot use --write-back for a directory: mount the export as HOST:/PATH")
+    if Path(order.place).is_relative_to(order.path):
+        raise ServiceError(f"cannot mount at '{order.place}': that is inside the source")
+
+
+def _detach(mounted: int) -> None:
+    """Log to syslog from now on. A caller that reads our output waits until we close it."""
+    with suppress(OSError):
+        handler = logging.handlers.SysLogHandler("/dev/log", logging.handlers.SysLogHandler.LOG_DAEMON)
+        logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT, handlers=[handler], force=True)
+    with open(os.devnull, "r+b") as nothing:
+        for stream in range(3):
+            os.dup2(nothing.fileno(), stream)
+    with suppress(BrokenPipeError):
+        os.write(mounted, b"+")
+    os.close(mounted)
 
 
 def _status(given: argparse.Namespace) -> int:
-    found = serving.ask(os.path.realpath(given.place))
-    if given.json:
-        print(json.dumps(found, indent=2))
-        return 0
-    figure = {name: float(value) for name, value in found.items() if name != "source"}
-    if figure["is_cut"]:
-        promise = f"The main site is silent for {figure['cut_s']:.0f} s: what is read may be older than that."
-    else:
-        promise = f"What is read is at most {figure['max_age_s']:g} s old."
-    print(f"{found['source']} at {given.place}")
-    print(promise)
-    cached, limit = (figure[name] / _UNITS["M"] for name in ("cached_bytes", "limit_bytes"))
-    print(f"cached   {cached:,.0f} MB of {limit:,.0f} MB, in {figure['cached_files']:,.0f} files")
-    print(f"unsent   {figure['unsent_bytes'] / _UNITS['M']:,.1f} MB")
-    read, fetched = (figure[name] / _UNITS["M"] for name in ("read_bytes", "fetched_bytes"))
-    print(f"read     {read:,.0f} MB, of them fetched from the main site {fetched:,.0f} MB")
+    place, _rest = control.locate(given.place)
+    status = next(control.ask(place))
+    _show(json.dumps(status, indent=2).splitlines() if given.json else reports.status_lines(status, place))
     return 0
+
+
+def _top(given: argparse.Namespace) -> int:
+    place, _rest = control.locate(given.place)
+    interval_s = max(given.interval, 0.1)
+    before = next(control.ask(place, command="top", for_s=interval_s + 5))
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+    for _ in range(given.count) if given.count else itertools.count():
+        if signal.sigtimedwait([signal.SIGINT], interval_s):
+            break
+        now = next(control.ask(place, command="top", for_s=interval_s + 5))
+        if sys.stdout.isatty():
+            print("\033[H\033[2J", end="")
+        _show([*reports.top_lines(before, now, place), ""])
+        before = now
+    return 0
+
+
+def _walk(given: argparse.Namespace) -> int:
+    code = 0
+    for path in given.paths:
+        place, rest = control.locate(path)
+        progress = None
+        for progress in control.ask(place, command=given.command, path=rest):
+            if sys.stderr.isatty():
+                print(f"\033[K{reports.progress_line(progress)}", end="\r", file=sys.stderr, flush=True)
+        _show([f"{path}: {reports.progress_line(progress) if progress else 'not pinned'}"])
+        if progress and progress["failures"]:
+            others = f" (and {progress['failures'] - 1} more)" if progress["failures"] > 1 else ""
+            _complain(f"cannot {given.command} {progress['failure']}{others}")
+            code = 1
+    return code
+
+
+def _conflicts(given: argparse.Namespace) -> int:
+    place, _rest = control.locate(given.place)
+    conflicts = [
+        each | {name: os.path.join(place, each[name]) for name in ("path", "copy") if each[name]}
+        for each in control.ask(place, command="conflicts", clears=given.clear)
+    ]
+    if given.json:
+        print(json.dumps(conflicts, indent=2))
+    else:
+        _show([line for each in conflicts for line in reports.conflict_lines(each)] or ["no conflicts"])
+    return 0
+
+
+def _show(lines: Iterable[str]) -> None:
+    print("\n".join(map(reports.plain, lines)), flush=True)
+
+
+def _complain(text: str) -> None:
+    print(f"ctdbpy-cache: {reports.plain(text)}", file=sys.stderr)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -107,8 +212,33 @@ def _parser() -> argparse.ArgumentParser:
         description="Mount a distant NFS export, and keep what is read on the local disk.",
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
-    mount = commands.add_parser("mount", help="mount an export")
-    mount.add_argument("source", type=source, metavar="HOST:/PATH")
+    _add_mount(commands.add_parser("mount", help="mount an export"))
+    status = commands.add_parser("status", help="what a mount promises now, and what it has done")
+    top = commands.add_parser("top", help="the busiest files, again and again")
+    conflicts = commands.add_parser("conflicts", help="what --write-back could not deliver as it was")
+    for command, run in ((status, _status), (top, _top), (conflicts, _conflicts)):
+        command.set_defaults(run=run)
+        command.add_argument("place", metavar="DIRECTORY", help="where it is mounted")
+    status.add_argument("--json", action="store_true", help="all figures, for programs")
+    top.add_argument("--interval", type=amount, default=2.0, metavar="SECONDS", help="(default: %(default)g)")
+    top.add_argument("--count", type=int, help="end after this many screens")
+    conflicts.add_argument("--json", action="store_true", help="for programs")
+    conflicts.add_argument("--clear", action="store_true", help="then empty the list; the copies stay")
+    for name, text in (
+        ("warm", "fetch files and directories now"),
+        ("pin", "fetch them, keep them up to date, and never evict them"),
+        ("unpin", "allow their eviction again"),
+        ("drop", "unpin them, and remove them from the local disk"),
+    ):
+        command = commands.add_parser(name, help=text)
+        command.set_defaults(run=_walk)
+        command.add_argument("paths", nargs="+", metavar="PATH", help="a file or directory in a mount")
+    return parser
+
+
+def _add_mount(mount: argparse.ArgumentParser) -> None:
+    mount.set_defaults(run=_mount)
+    mount.add_argument("source", type=source, metavar="SOURCE", help="HOST:/PATH, or a mounted directory")
     mount.add_argument("place", metavar="DIRECTORY", help="where to mount it")
     mount.add_argument(
         "--cache",
@@ -124,14 +254,14 @@ def _parser() -> argparse.ArgumentParser:
     )
     mount.add_argument(
         "--keep-free",
-        type=float,
+        type=amount,
         default=10.0,
         metavar="PERCENT",
         help="how much of the disk stays free whatever the size allows (default: %(default)g)",
     )
     mount.add_argument(
         "--max-age",
-        type=float,
+        type=amount,
         default=30.0,
         metavar="SECONDS",
         help="how old an answer may be before the main site is asked again (default: %(default)g)",
@@ -142,18 +272,39 @@ def _parser() -> argparse.ArgumentParser:
         default="wait",
         help="what programs do that need the main site while the line is cut (default: %(default)s)",
     )
-    mount.add_argument("--port", type=int, default=_NFS_PORT, help="the server's port (default: %(default)s)")
+    mount.add_argument(
+        "--write-back", action="store_true", help="confirm changed files from a journal on the local disk"
+    )
+    mount.add_argument(
+        "--api",
+        action="append",
+        default=[],
+        metavar="HOST",
+        help="a node whose ctdbpy-api reports changes; may be repeated",
+    )
+    mount.add_argument("--credentials", metavar="FILE", help="for --api, from `ctdbctl api grant`")
+    mount.add_argument(
+        "--api-path", metavar="PATH", help="the directory on the nodes (default: the path of SOURCE)"
+    )
+    mount.add_argument("--metrics", type=address, metavar="[ADDRESS:]PORT", help="answer Prometheus there")
+    mount.add_argument(
+        "--flag",
+        action="append",
+        default=[],
+        choices=sorted(fstab.FLAGS),
+        metavar="FLAG",
+        help="a flag of mount(8), like ro or noexec; may be repeated",
+    )
+    mount.add_argument(
+        "--port", type=port, default=_NFS_PORT, help="the server's port (default: %(default)s)"
+    )
     mount.add_argument(
         "--mount-port",
-        type=int,
+        type=port,
         default=0,
         help="the port of its mount service (default: ask its port mapper)",
     )
     mount.add_argument("--foreground", action="store_true", help="stay in the foreground, for systemd")
-    status = commands.add_parser("status", help="what a mount promises now, and what it has done")
-    status.add_argument("place", metavar="DIRECTORY", help="where it is mounted")
-    status.add_argument("--json", action="store_true", help="all figures, for programs")
-    return parser
 
 
 if __name__ == "__main__":

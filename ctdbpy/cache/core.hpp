@@ -1,209 +1,85 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// What the cache knows in memory: names, attributes and unsent writes, and until when it may trust them.
+// What all parts of a mount share: the known files, and the rules for how long an answer is trusted.
 //
-// One lock guards all of it. It is held for moments only, never while a server or a disk is asked.
+// One lock guards all of it. It is held for moments only, never while a server is asked.
 #pragma once
 
 #include <unordered_set>
 
-#include "store.hpp"
+#include "local.hpp"
+#include "nfs3.hpp"
+#include "nodes.hpp"
+#include "pool.hpp"
 
 namespace ctdbpy_cache {
 
 struct Settings {
-    std::string host, path, directory;
+    std::string host, path, directory;  // without a host, `path` is a directory of this computer
     uint16_t port = 2049, mount_port = 0;
     uint64_t limit = 10ull << 30;
     double keep_free_percent = 10;
     double max_age_s = 30;
     double cut_after_s = 5;
-    bool fails_when_cut = false;
-};
-
-// Threads that do what has to wait for the server. They begin when there is work.
-class Pool {
-  public:
-    explicit Pool(size_t threads) : limit_(threads) {}
-    ~Pool() { stop(); }
-
-    void add(std::function<void()> task, bool is_urgent = false) {
-        std::lock_guard lock(mutex_);
-        if (is_stopping_) return;
-        if (is_urgent)
-            tasks_.push_front(std::move(task));
-        else
-            tasks_.push_back(std::move(task));
-        if (idle_ < tasks_.size() && threads_.size() < limit_) threads_.emplace_back([this] { work(); });
-        more_.notify_one();
-    }
-
-    size_t waiting() {
-        std::lock_guard lock(mutex_);
-        return tasks_.size();
-    }
-
-    void stop() {
-        {
-            std::lock_guard lock(mutex_);
-            is_stopping_ = true;
-            tasks_.clear();
-            more_.notify_all();
-        }
-        for (std::thread &thread : threads_) thread.join();
-        threads_.clear();
-    }
-
-  private:
-    void work() {
-        std::unique_lock lock(mutex_);
-        while (!is_stopping_) {
-            if (tasks_.empty()) {
-                idle_++;
-                more_.wait(lock);
-                idle_--;
-                continue;
-            }
-            auto task = std::move(tasks_.front());
-            tasks_.pop_front();
-            lock.unlock();
-            task();
-            task = nullptr;
-            lock.lock();
-        }
-    }
-
-    const size_t limit_;
-    std::mutex mutex_;
-    std::condition_variable more_;
-    std::deque<std::function<void()>> tasks_;
-    std::vector<std::thread> threads_;
-    size_t idle_ = 0;
-    bool is_stopping_ = false;
-};
-
-struct Node;
-using NodePtr = std::shared_ptr<Node>;
-
-struct Entry {
-    std::string name;
-    uint64_t fileid = 0;
-    NodePtr node;  // null if the server has told only the name
-    uint64_t round = 0;
-};
-
-// A whole directory. Its entries keep their places, so that a program can read on while others are added.
-struct Directory {
-    static constexpr uint64_t FIRST_PLACE = 3;  // after "." and ".."
-    std::map<uint64_t, Entry> entries;
-    std::unordered_map<std::string_view, uint64_t> places;
-    std::deque<Version> own;  // versions of the directory that our own changes have made
-    double until_s = 0;
-    uint64_t round = 0, next_place = FIRST_PLACE;
-
-    Entry *find(std::string_view name) {
-        auto found = places.find(name);
-        return found == places.end() ? nullptr : &entries[found->second];
-    }
-
-    Entry &put(const std::string &name, uint64_t fileid, const NodePtr &node) {
-        Entry *entry = find(name);
-        if (!entry) {
-            entry = &entries[next_place];
-            entry->name = name;
-            places[entry->name] = next_place++;
-        }
-        entry->fileid = fileid;
-        entry->node = node;
-        return *entry;
-    }
-
-    void erase(std::string_view name) {
-        auto found = places.find(name);
-        if (found == places.end()) return;
-        uint64_t place = found->second;
-        places.erase(found);
-        entries.erase(place);
-    }
-};
-
-struct Piece {
-    uint64_t offset;
-    std::string bytes;
-    uint64_t end() const { return offset + bytes.size(); }
-};
-
-// Written by programs here, and not yet at the main site.
-struct Writing {
-    Who who;
-    std::deque<Piece> queue;
-    std::vector<std::pair<uint64_t, uint64_t>> under_way;
-    std::vector<Change> changes;
-    std::vector<Version> made;  // versions that these writes have made
-    Version began;
-    int error = 0;
-    double since_s = 0;
-    unsigned storing = 0;  // writes that go into the cache's own file now
-    bool is_busy() const { return !queue.empty() || !under_way.empty() || storing; }
-};
-
-struct Node {
-    uint64_t id = 0;
-    std::string handle;
-    Attr attr;
-    double asked_s = 0;  // when the question was asked whose answer `attr` is
-    double until_s = 0;  // until when it is trusted
-    uint64_t lookups = 0;
-    unsigned opens = 0;
-    bool may_touch = false;  // the next change of `ctime` alone is our own
-    bool is_listing = false;
-    uint64_t edits = 0;  // our own changes in this directory
-    std::unordered_map<std::string, NodePtr> asked;  // names that were asked for while the whole directory is unknown
-    double ahead_s = 0;        // when this directory was asked for ahead, and how many levels below it
-    int ahead_depth = 0;
-    std::weak_ptr<Node> parent;
-    uint64_t place = 0;
-    std::unique_ptr<Directory> directory;
-    std::unique_ptr<Writing> writing;
-    std::unique_ptr<std::string> target;
-    DataPtr data;
-    uint64_t next_read = 0;  // where a program reads on; in a directory the place of the file that was opened last
-    double file_opened_s = 0;
-    uint64_t window = 0;     // how many chunks are read ahead
-    std::optional<std::pair<NodePtr, std::string>> hidden;  // where its last closer finds it, to remove it
-
-    bool is_busy() const { return writing && writing->is_busy(); }
+    bool fails_when_cut = false, writes_back = false, has_news = false;
 };
 
 struct Counters {
-    std::atomic<uint64_t> read_bytes = 0, fetched_bytes = 0, written_bytes = 0, answers = 0, stale_answers = 0;
+    std::atomic<uint64_t> read_bytes = 0, fetched_bytes = 0, written_bytes = 0, journal_bytes = 0;
+    std::atomic<uint64_t> stale_answers = 0, refused_locks = 0;
 };
+
+// Bytes by path, for `top`.
+struct Traffic {
+    uint64_t read = 0, fetched = 0, written = 0;
+};
+
+// Not an error for programs: the kernel's inode has moved to another node, so the request starts again.
+constexpr int MOVED = ERESTART;
 
 struct Core {
     static constexpr uint64_t ROOT = 1;
     static constexpr size_t UNSENT_MAX = 64 << 20;
+    static constexpr size_t FEW_NAMES = 200;  // reading so many costs hardly more than asking for one
+    static constexpr double LONG_AGO_S = 1e-9;
+    static constexpr double NEWS_LATE_S = 3;   // a stream that is further behind counts as lost
+    static constexpr double TOLD_KEPT_S = 60;  // news can overtake answers, so they are remembered
 
     explicit Core(const Settings &given)
-        : settings(given),
-          store(given.directory, given.limit, given.keep_free_percent),
-          nfs(given.host, given.port, given.cut_after_s, given.fails_when_cut) {}
+        : settings(given), store(given.directory, given.limit, given.keep_free_percent), source(connect(given)) {}
 
     const Settings settings;
     Store store;
-    Nfs nfs;
+    const std::unique_ptr<Source> source;
     Counters counters;
+    std::atomic<bool> is_serving = false;
     std::mutex mutex;
-    std::condition_variable changed;  // a listing, a chunk or a write has ended
+    std::condition_variable changed;              // a listing, a chunk or a write has ended
     std::unordered_map<uint64_t, NodePtr> by_id;  // those that the kernel knows
-    std::unordered_map<std::string, std::weak_ptr<Node>> by_handle;
+    std::unordered_map<Handle, std::weak_ptr<Node>> by_handle;
+    std::unordered_multimap<uint64_t, std::weak_ptr<Node>> by_fileid;
     std::unordered_set<NodePtr> writers;  // nodes with unsent writes
-    std::function<void(uint64_t)> tell_kernel = [](uint64_t) {};  // that a node has changed; does not wait
+    std::unordered_set<NodePtr> unsaved;  // directories whose listing on disk is outdated
+    std::string own_prefix;               // of the journal's temporary names at the main site
     uint64_t next_id = ROOT;
     size_t unsent = 0;
-    Pool readers{64}, senders{32}, housework{2};
 
-    // Waits for `changed`. Returns EINTR if the program was killed meanwhile.
+    std::unordered_map<uint64_t, double> told_s;  // by fileid: when the main site reported a change
+    double doubted_s = 0;                         // answers to earlier questions are not trusted
+    double news_as_of_s = 0;                      // all changes between `doubted_s` and then were reported
+
+    std::map<std::string, Traffic> traffic;
+    double traffic_wanted_until_s = 0;
+
+    // Neither waits. The first drops the kernel's attributes, the second asks the server in the background.
+    std::function<void(uint64_t)> tell_kernel = [](uint64_t) {};
+    std::function<void(Node &)> recheck;
+
+    Pool readers{64}, senders{32}, checkers{32}, housework{2};
+
+    // Waits for `changed`. Returns EINTR if the program was killed meanwhile, or if the mount ends.
     int wait(std::unique_lock<std::mutex> &lock) {
         changed.wait_for(lock, std::chrono::milliseconds(250));
+        if (!is_serving) return EINTR;
         if (!program_was_killed) return 0;
         lock.unlock();
         bool was_killed = program_was_killed();
@@ -213,15 +89,17 @@ struct Core {
 
     // All below are called with the lock held.
 
-    NodePtr node_of(const std::string &handle) {
+    NodePtr new_node(const Handle &handle) {
+        NodePtr node(new Node);  // not make_shared, whose memory would stay as long as a weak pointer
+        node->id = next_id++;
+        node->handle = handle;
+        return node;
+    }
+
+    NodePtr node_of(const Handle &handle) {
         std::weak_ptr<Node> &known = by_handle[handle];
         NodePtr node = known.lock();
-        if (!node) {
-            node = std::make_shared<Node>();
-            node->id = next_id++;
-            node->handle = handle;
-            known = node;
-        }
+        if (!node) known = node = new_node(handle);
         return node;
     }
 
@@ -230,67 +108,201 @@ struct Core {
         return found == by_id.end() ? nullptr : found->second;
     }
 
-    // Whether our own writes have made this version.
-    static bool is_written(const Node &node, const Version &version) {
-        if (!node.writing) return false;
-        const std::vector<Version> &made = node.writing->made;
-        return std::find(made.begin(), made.end(), version) != made.end();
+    // Makes the kernel ask for the attributes. Never without need: the kernel then ignores an answer that is under way.
+    void withdraw(Node &node) {
+        if (std::exchange(node.is_attr_shown, false) && node.lookups) tell_kernel(node.id);
+    }
+
+    // Programs that have `from` open now use `to`, which the kernel must not know yet.
+    void hand_over(Node &from, const NodePtr &to) {
+        std::swap<Inode>(from, *to);
+        if (!to->lookups) return;
+        by_id[to->id] = to;
+        withdraw(*to);
+    }
+
+    // Below the mount point, as far as it is known.
+    static std::string path_of(const Node &node) {
+        std::string path = node.name;
+        for (NodePtr above = node.parent.lock(); above && !above->name.empty(); above = above->parent.lock()) {
+            if (path.size() > Source::PATH_MAX_BYTES) break;  // outdated parents can form a circle
+            path = above->name + "/" + path;
+        }
+        return path;
+    }
+
+    void count(const Node &node, uint64_t Traffic::*kind, uint64_t bytes) {
+        if (traffic_wanted_until_s > now_s() && traffic.size() < 10'000) traffic[path_of(node)].*kind += bytes;
+    }
+
+    // -- trust -----------------------------------------------------------------------------------
+
+    double until_s(const Check &check) const {
+        static constexpr double TOLD_AGE_S_MAX = 3600;  // for changes that no head node sees
+        if (check.asked_s <= doubted_s) return check.brief_until_s;
+        double told_until_s = news_as_of_s ? news_as_of_s + std::max(settings.max_age_s, NEWS_LATE_S) : 0;
+        return std::max({check.brief_until_s, check.asked_s + settings.max_age_s,
+                         std::min(told_until_s, check.asked_s + TOLD_AGE_S_MAX)});
+    }
+
+    bool trusts(const Check &check) const { return until_s(check) > now_s(); }
+
+    // Our own changes come back as news. If programs had to wait for the server after each, they would write half as
+    // fast. So news of something just changed here are verified in the background.
+    static bool expects_echo(const Node &node) {
+        if (now_s() - node.changed_here_s > 1) return node.is_busy();
+        return !node.attr.is_directory() || (node.directory && node.directory->entries.size() <= FEW_NAMES);
+    }
+
+    // The check for an answer about this node that has just arrived.
+    Check check_of(Node &node, double asked_s) {
+        if (!settings.has_news) return {asked_s};
+        auto told = told_s.find(node.attr.fileid);
+        if (now_s() - asked_s > TOLD_KEPT_S) return {};
+        if (told == told_s.end() || told->second < asked_s) return {asked_s};
+        if (!expects_echo(node)) return {};
+        recheck(node);
+        return {asked_s};
+    }
+
+    // The next program that needs the node, or a name in it, waits for the server's answer.
+    void doubt(Node &node) {
+        node.check = {};
+        node.misses = 0;
+        for (auto &[name, asked] : node.asked) asked.check = {};
+        if (node.directory) {
+            node.directory->check = {};
+            node.directory->version.reset();
+        }
+        withdraw(node);
+    }
+
+    // The server no longer knows the file, so its name is gone or belongs to another file.
+    void doubt_name(Node &node) {
+        doubt(node);
+        if (NodePtr parent = node.parent.lock()) doubt(*parent);
+    }
+
+    // -- answers ---------------------------------------------------------------------------------
+
+    // The cached content of the version that is known, perhaps with nothing in it. Null if the disk refuses.
+    DataPtr data_of(Node &node) {
+        if (!node.data || (!node.is_busy() && node.data->version != node.attr.version()))
+            node.data = store.open(node.handle, node.attr.version());
+        return node.data;
+    }
+
+    // Another computer has changed the file. Programs that are reading it keep the old version, as a snapshot.
+    void outdate(Node &node) {
+        if (node.attr.is_file() && node.opens && !node.is_live) {
+            NodePtr snapshot = new_node(node.handle);
+            snapshot->successor = node.shared_from_this();
+            snapshot->attr = node.attr;
+            snapshot->data = node.data;
+            snapshot->spare = node.spare;
+            hand_over(node, snapshot);
+        }
+        node.is_filled_here = false;
+        node.data = nullptr;
+        node.spare = nullptr;
+        node.outdate_pages();
     }
 
     // Takes an answer about a node, unless a newer one is known. `asked_s`: when the question was asked.
     void note(Node &node, const Attr &attr, double asked_s) {
-        if (asked_s < node.asked_s || node.is_busy()) return;
+        // Of two questions that were under way together, the server may have answered the later one first.
+        bool is_older = attr.ctime == node.attr.ctime ? asked_s < node.asked_s : attr.ctime < node.attr.ctime;
+        if ((asked_s < node.answered_s && is_older) || node.is_busy()) return;
         Version now = attr.version();
         if (node.asked_s && now != node.attr.version()) {
-            bool is_own = node.may_touch && now.size == node.attr.size && now.mtime == node.attr.mtime;
-            is_own |= is_written(node, now);
-            if (is_own && node.data) node.data->become(now);
-            if (!is_own) {
-                node.data = nullptr;
-                if (node.lookups) tell_kernel(node.id);
-            }
-            node.target = nullptr;
+            if (node.may_touch && now.has_content_of(node.attr.version()))
+                keep_content(node, now);
+            else
+                outdate(node);
+            withdraw(node);
         }
         if (node.writing && !node.writing->error) node.writing = nullptr;
         node.may_touch = false;
-        node.attr = attr;
-        node.asked_s = asked_s;
-        node.until_s = asked_s + settings.max_age_s;
+        set_attr(node, attr, asked_s);
     }
 
     // Takes what a call of our own has changed. `asked_s`: when it was made.
     void note_own(Node &node, const Change &change, double asked_s) {
-        if (!change.after) {
-            node.until_s = 0;
+        node.changed_here_s = now_s();
+        if (!change.after || node.is_busy()) {
+            node.check = {};
             return;
         }
-        if (node.is_busy()) return;
-        bool is_only_ours =
-            change.before && (*change.before == node.attr.version() || is_written(node, *change.before));
-        if (is_only_ours && node.data) node.data->become(change.after->version());
-        if (!is_only_ours) node.data = nullptr;
-        node.asked_s = 0;
-        note(node, *change.after, asked_s);
+        if (change.before == node.attr.version())
+            keep_content(node, change.after->version());
+        else if (change.after->version() != node.attr.version())
+            outdate(node);
+        set_attr(node, *change.after, asked_s);
         node.asked_s = now_s();  // answers to earlier questions may be from before the change
     }
 
-    // The same for a directory: what is known of its names stays valid if nobody else has changed it.
+    // The same for a directory. Its names stay valid unless another computer has changed it, too.
     void note_names(Node &node, const Change &change, double asked_s) {
-        node.edits++;
         if (Directory *directory = node.directory.get()) {
-            bool is_only_ours = false;
-            if (change.before) {
-                is_only_ours = *change.before == node.attr.version();
-                for (const Version &own : directory->own) is_only_ours |= own == *change.before;
-            }
-            if (!is_only_ours) directory->until_s = 0;
-            if (change.after) {
-                directory->own.push_back(change.after->version());
-                if (directory->own.size() > 32) directory->own.pop_front();
-            }
+            bool is_known = change.before && change.after && directory->version;
+            bool is_only_ours = is_known && change.before == directory->version;
+            if (is_known && !is_only_ours && now_s() > news_as_of_s + NEWS_LATE_S) directory->check = {};
+            directory->version = is_only_ours ? std::optional(change.after->version()) : std::nullopt;
         }
         note_own(node, change, asked_s);
     }
+
+    void set_attr(Node &node, const Attr &attr, double asked_s) {
+        static constexpr double BRIEF_S = 0.02;  // one system call asks several times
+        if (node.attr.fileid != attr.fileid) by_fileid.emplace(attr.fileid, node.weak_from_this());
+        if (NodePtr parent = node.parent.lock(); parent && attr.is_file() && attr.version() != node.attr.version())
+            unsaved.insert(parent);
+        node.attr = attr;
+        node.asked_s = asked_s;
+        node.check = {};
+        if (asked_s == LONG_AGO_S) return;
+        node.answered_s = now_s();
+        node.check = check_of(node, asked_s);
+        node.check.brief_until_s = now_s() + std::min(BRIEF_S, settings.max_age_s);
+    }
+
+    // Forgets nodes that are gone. If too many are left, it forgets the listings that no program is reading.
+    void sweep() {
+        static constexpr size_t NODES_MAX = 1'000'000;
+        if (by_fileid.size() < sweep_at_) return;
+        if (by_handle.size() > NODES_MAX)
+            for (auto &[handle, known] : by_handle)
+                if (NodePtr node = known.lock(); node && !node->opens && !node->is_listing) {
+                    node->directory = nullptr;
+                    node->asked.clear();
+                }
+        std::erase_if(by_fileid, [](const auto &each) { return each.second.expired(); });
+        std::erase_if(by_handle, [this](const auto &each) {
+            if (each.second.expired()) source->forget(each.first);
+            return each.second.expired();
+        });
+        sweep_at_ = by_fileid.size() * 5 / 4 + 1000;
+    }
+
+  private:
+    static std::unique_ptr<Source> connect(const Settings &given) {
+        if (given.host.empty()) return std::make_unique<Local>(given.path);
+        return std::make_unique<Nfs>(given.host, given.port, given.mount_port, given.path, given.cut_after_s,
+                                     given.fails_when_cut);
+    }
+
+    // What is cached of the file stays valid for a version that this computer has made.
+    void keep_content(Node &node, const Version &next) {
+        if (!node.attr.is_file()) return;
+        if (next.size != node.attr.size) {
+            node.spare = nullptr;
+            node.outdate_pages();
+        }
+        if (next.size == node.attr.size) store.relabel(node.handle, node.attr.version(), next);
+        if (node.data) node.data->become(next);
+    }
+
+    size_t sweep_at_ = 1000;
 };
 
 }  // namespace ctdbpy_cache

@@ -5,10 +5,13 @@
 # distutils: libraries = fuse3 sqlite3
 """The mounted file system for Python. All its work is done by threads without Python, in `mount.hpp`."""
 
-from libc.stdint cimport uint16_t, uint64_t
+from libc.stdint cimport int64_t, uint16_t, uint64_t
 from libcpp cimport bool as cbool
 from libcpp.map cimport map as cmap
 from libcpp.string cimport string
+from libcpp.vector cimport vector
+
+import os
 
 from ctdbpy.errors import ServiceError
 
@@ -19,7 +22,19 @@ cdef extern from "mount.hpp" namespace "ctdbpy_cache" nogil:
         uint16_t port, mount_port
         uint64_t limit
         double keep_free_percent, max_age_s, cut_after_s
-        cbool fails_when_cut
+        cbool fails_when_cut, writes_back, has_news
+
+    cdef cppclass Item:
+        string name
+        cbool is_directory
+        uint64_t size
+
+    cdef cppclass Traffic:
+        uint64_t read, fetched, written
+
+    cdef cppclass Conflict:
+        string path, reason, copy
+        int64_t at_s
 
     cdef cppclass CppMount "ctdbpy_cache::Mount":
         CppMount(const Settings &) except +
@@ -27,6 +42,20 @@ cdef extern from "mount.hpp" namespace "ctdbpy_cache" nogil:
         int ended_fd()
         cbool stop(double)
         cmap[string, double] figures()
+        cmap[string, Traffic] traffic(double)
+        vector[Conflict] conflicts(cbool)
+        uint64_t root_fileid()
+        void changed(const vector[uint64_t] &)
+        void confirm(double, cbool)
+        int list(const string &, vector[Item] &)
+        int fetch(const string &, uint64_t, uint64_t, uint64_t)
+        void unpin_others(uint64_t)
+        int drop(const string &)
+
+
+cdef _check(int error, path):
+    if error:
+        raise OSError(error, os.strerror(error), path)
 
 
 cdef class Mount:
@@ -35,17 +64,19 @@ cdef class Mount:
     cdef CppMount *_mount
 
     def __cinit__(self, *, host, path, directory, port, mount_port, limit_bytes, keep_free_percent, max_age_s,
-                  fails_when_cut):
+                  fails_when_cut, writes_back, has_news):
         cdef Settings settings
         settings.host = host.encode()
-        settings.path = path.encode()
-        settings.directory = directory.encode()
+        settings.path = os.fsencode(path)
+        settings.directory = os.fsencode(directory)
         settings.port = port
         settings.mount_port = mount_port
         settings.limit = limit_bytes
         settings.keep_free_percent = keep_free_percent
         settings.max_age_s = max_age_s
         settings.fails_when_cut = fails_when_cut
+        settings.writes_back = writes_back
+        settings.has_news = has_news
         try:
             with nogil:
                 self._mount = new CppMount(settings)
@@ -57,8 +88,8 @@ cdef class Mount:
             with nogil:
                 del self._mount
 
-    def start(self, place, source):
-        cdef string where = place.encode(), what = source.encode()
+    def start(self, place, options):
+        cdef string where = os.fsencode(place), what = os.fsencode(options)
         try:
             with nogil:
                 self._mount.start(where, what)
@@ -80,3 +111,57 @@ cdef class Mount:
         with nogil:
             found = self._mount.figures()
         return {name.decode(): value for name, value in found}
+
+    def traffic(self, double for_s):
+        cdef cmap[string, Traffic] found
+        with nogil:
+            found = self._mount.traffic(for_s)
+        return [(os.fsdecode(each.first), each.second.read, each.second.fetched, each.second.written) for each in found]
+
+    def conflicts(self, *, cbool clears):
+        cdef vector[Conflict] found
+        with nogil:
+            found = self._mount.conflicts(clears)
+        return [
+            {"path": os.fsdecode(each.path), "reason": each.reason.decode(), "copy": os.fsdecode(each.copy),
+             "at_s": each.at_s}
+            for each in found
+        ]
+
+    def root_fileid(self):
+        return self._mount.root_fileid()
+
+    def changed(self, vector[uint64_t] fileids):
+        with nogil:
+            self._mount.changed(fileids)
+
+    def confirm(self, double age_s, *, cbool has_gap):
+        with nogil:
+            self._mount.confirm(age_s, has_gap)
+
+    def items(self, path):
+        cdef string where = os.fsencode(path)
+        cdef vector[Item] found
+        cdef int error
+        with nogil:
+            error = self._mount.list(where, found)
+        _check(error, path)
+        return [(os.fsdecode(each.name), each.is_directory, each.size) for each in found]
+
+    def fetch(self, path, uint64_t offset, uint64_t count, uint64_t pin_round):
+        cdef string where = os.fsencode(path)
+        cdef int error
+        with nogil:
+            error = self._mount.fetch(where, offset, count, pin_round)
+        _check(error, path)
+
+    def unpin_others(self, uint64_t pin_round):
+        with nogil:
+            self._mount.unpin_others(pin_round)
+
+    def drop(self, path):
+        cdef string where = os.fsencode(path)
+        cdef int error
+        with nogil:
+            error = self._mount.drop(where)
+        _check(error, path)

@@ -1,69 +1,76 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// The content of files: read in chunks that stay on disk, and written to the main site behind the program's back, but
-// not behind its close.
+// Open files: read from the cache, and written through to the main site. Only close and fsync wait for the writes.
 #pragma once
 
-#include <utility>
-
+#include "chunks.hpp"
 #include "names.hpp"
 
 namespace ctdbpy_cache {
 
 class Files {
   public:
-    Files(Core &core, Names &names) : core_(core), names_(names) {}
+    Files(Core &core, Names &names, Chunks &chunks) : core_(core), names_(names), chunks_(chunks) {}
 
-    void open(const NodePtr &node, const Who &who, bool is_reading) {
-        std::vector<NodePtr> next;
-        {
-            std::lock_guard lock(core_.mutex);
-            node->opens++;
-            if (is_reading) collect_siblings(*node, next);
+    // Fetches a small file whole, and the beginning of a large one. An open can still be tried again if the file has
+    // been changed or replaced; a read cannot. Called with the lock held.
+    int prepare_reading(std::unique_lock<std::mutex> &lock, const NodePtr &node, const Who &who) {
+        chunks_.fetch_siblings(*node, who);
+        if (!node->opens) node->next_read = node->window = 0;
+        int error = EAGAIN;
+        node->openers++;
+        for (int tries = 0; tries < 3 && error == EAGAIN; tries++) {
+            error = 0;
+            if (node->is_busy() || !node->attr.size) break;
+            DataPtr data = core_.data_of(*node);
+            size_t last = node->attr.size <= SMALL ? (node->attr.size - 1) / DataFile::CHUNK : 0;
+            if (!data)
+                error = ENOSPC;
+            else if (Chunks::lacks(*data, 0, last))
+                error = chunks_.fetch_range(lock, node, data, who, 0, last);
         }
-        for (const NodePtr &each : next) core_.readers.add([this, each, who] { read_ahead(each, who); });
+        if (error == EAGAIN || error == ENOSPC) error = node->attr.size <= SMALL ? fetch_spare(lock, *node, who, 0) : 0;
+        node->openers--;
+        if (error) chunks_.put_away_later(node);
+        return error;
     }
 
-    // The last one to close a file has its checksums written, and removes it if it has no name any more.
+    // After the last close: has the checksums written, and removes a file without a name. Called with the lock held.
     void close(const NodePtr &node, const Who &who) {
-        std::lock_guard lock(core_.mutex);
-        if (--node->opens) return;
-        core_.housework.add([this, node] { put_away(node); });
+        node->is_filled_here = false;
+        if (std::exchange(node->spare, nullptr)) node->outdate_pages();
+        node->close_data();
+        if (node->data) chunks_.put_away_later(node);
         if (node->hidden) core_.senders.add([this, node, who] { names_.remove_hidden(node, who); });
     }
 
-    int read(const NodePtr &node, const Who &who, uint64_t offset, size_t size, std::string &bytes) {
-        for (int tries = 0; tries < 4; tries++) {
-            std::unique_lock lock(core_.mutex);
-            DataPtr data = data_of(*node);
-            if (!data) break;
-            uint64_t end = std::min(offset + size, data->version.size);
-            if (offset >= end) {
+    // Reads for the kernel's inode `id`.
+    int read(const NodePtr &node, uint64_t id, const Who &who, uint64_t offset, size_t size, std::string &bytes) {
+        std::unique_lock lock(core_.mutex);
+        for (int tries = 0; node->id == id; tries++) {
+            uint64_t end = std::min(offset + size, node->attr.size);
+            int error = 0;
+            if (offset >= end)
                 bytes.clear();
+            else if (!node->read_spare(offset, end, bytes))
+                error = tries < 3 ? read_cached(lock, node, who, offset, end, bytes) : ENOSPC;
+            if (node->id != id) break;
+            if (!error) {
+                node->hand_out(offset, bytes);
+                core_.count(*node, &Traffic::read, bytes.size());
                 return 0;
             }
-            size_t first = offset / DataFile::CHUNK, last = (end - 1) / DataFile::CHUNK;
-            if (node->is_busy() && !has(*data, first, last)) {
-                lock.unlock();
-                if (int error = flush(node)) return error;
-                continue;
-            }
-            plan_ahead(node, data, who, offset, end);
-            int error = fetch_range(lock, node, data, who, first, last);
-            if (error == EAGAIN) continue;  // another version has come
-            if (error == ENOSPC) break;
-            if (error) return error;
-            lock.unlock();
-            bytes.resize(end - offset);
-            ssize_t count = pread(data->fd, bytes.data(), bytes.size(), off_t(offset));
-            if (count != ssize_t(bytes.size())) break;
-            core_.counters.read_bytes += bytes.size();
-            return 0;
+            if (error != EAGAIN && error != ENOSPC) return error;
+            if (tries > 20) return EIO;
+            if (drain(lock, node)) return EINTR;
+            if (error == ENOSPC && (error = fetch_spare(lock, *node, who, offset))) return error;
         }
-        return read_past(node, who, offset, size, bytes);
+        return MOVED;
     }
 
-    int write(const NodePtr &node, const Who &who, uint64_t offset, std::string_view bytes) {
+    // Without a place, it appends.
+    int write(const NodePtr &node, const Who &who, std::optional<uint64_t> place, std::string_view bytes) {
         std::unique_lock lock(core_.mutex);
+        uint64_t offset = place.value_or(node->attr.size);
         if (!node->writing) node->writing = std::make_unique<Writing>();
         // Later bytes for the same place must not arrive first.
         while (core_.unsent > Core::UNSENT_MAX || must_wait(*node->writing, offset, offset + bytes.size())) {
@@ -75,10 +82,16 @@ class Files {
         if (writing.error) return std::exchange(writing.error, 0);
         if (!writing.is_busy()) {
             writing.changes.clear();
-            if (!is_known(writing, node->attr.version())) writing.made = {node->attr.version()};
+            core_.data_of(*node);
+            writing.began = node->attr.version();
+            writing.began_s = now_s();
+            if (!node->attr.size) node->is_filled_here = true;
             core_.writers.insert(node);
         }
         writing.who = who;
+        node->spare = nullptr;
+        node->outdate_pages();
+        core_.count(*node, &Traffic::written, bytes.size());
         if (writing.queue.empty()) writing.since_s = now_s();
         enqueue(writing, offset, bytes);
         writing.storing++;
@@ -93,24 +106,21 @@ class Files {
     // the program did not ask for it, and gets it at its next write or close.
     int flush(const NodePtr &node, bool keeps_error = false) {
         std::unique_lock lock(core_.mutex);
-        while (node->is_busy()) {
-            send(node, true);
-            if (core_.wait(lock)) return EINTR;
-        }
+        if (drain(lock, node)) return EINTR;
         if (!node->writing || keeps_error) return 0;
         return std::exchange(node->writing->error, 0);
     }
 
     // Sets attributes. Unsent writes go first, and a new length also holds for what is cached.
-    int setattr(const NodePtr &node, const Who &who, const Wish &wish, Found &found) {
-        if (int error = flush(node)) return error;
+    int setattr(const NodePtr &node, const Who &who, const Wish &wish) {
+        if (int error = flush(node, true)) return error;
         if (wish.size) {
             std::unique_lock lock(core_.mutex);
-            DataPtr data = data_of(*node);
-            while (data && std::count(data->states.begin(), data->states.end(), DataFile::COMING))
+            DataPtr data = node->data;
+            while (data && data->is_fetching())
                 if (core_.wait(lock)) return EINTR;
         }
-        return names_.setattr(node, who, wish, found);
+        return names_.setattr(node, who, wish);
     }
 
     // Sends what programs have left lying for a second without closing the file.
@@ -133,23 +143,47 @@ class Files {
     }
 
   private:
-    static constexpr size_t PIECE = DataFile::CHUNK, WINDOW_MAX = 64, SMALL = 1 << 20, SIBLINGS = 16;
+    static constexpr size_t PIECE = DataFile::CHUNK, SMALL = 1 << 20;
 
-    // The cached content of the version that is known, perhaps with nothing in it. Called with the lock held.
-    DataPtr data_of(Node &node) {
-        if (!node.data || (!node.is_busy() && node.data->version != node.attr.version()))
-            node.data = core_.store.open(node.handle, node.attr.version());
-        return node.data;
+    int drain(std::unique_lock<std::mutex> &lock, const NodePtr &node) {
+        while (node->is_busy()) {
+            send(node, true);
+            if (core_.wait(lock)) return EINTR;
+        }
+        return 0;
     }
 
-    static bool has(const DataFile &data, size_t first, size_t last) {
-        for (size_t i = first; i <= last; i++)
-            if (data.states[i] != DataFile::HERE) return false;
-        return true;
+    // Returns EAGAIN if the file has changed or has unsent writes in the way, and ENOSPC if the disk cannot be used.
+    int read_cached(std::unique_lock<std::mutex> &lock, const NodePtr &node, const Who &who, uint64_t offset,
+                    uint64_t end, std::string &bytes) {
+        DataPtr data = node->is_busy() ? node->data : core_.data_of(*node);
+        if (!data || end > data->version.size) return ENOSPC;
+        size_t first = offset / DataFile::CHUNK, last = (end - 1) / DataFile::CHUNK;
+        if (node->is_busy() && (node->writing->storing || !Chunks::has(*data, first, last))) return EAGAIN;
+        chunks_.plan_ahead(node, data, who, offset, end);
+        if (int error = chunks_.fetch_range(lock, node, data, who, first, last)) return error;
+        lock.unlock();
+        bytes.resize(end - offset);
+        ssize_t count = pread(data->fd, bytes.data(), bytes.size(), off_t(offset));
+        lock.lock();
+        return count == ssize_t(bytes.size()) ? 0 : ENOSPC;
     }
 
-    static bool is_known(const Writing &writing, const Version &version) {
-        return std::find(writing.made.begin(), writing.made.end(), version) != writing.made.end();
+    // Reads into memory with one call: for a full disk, or a file that changes all the time.
+    int fetch_spare(std::unique_lock<std::mutex> &lock, Node &node, const Who &who, uint64_t offset) {
+        auto piece = std::make_shared<Piece>(Piece{offset, {}});
+        Attr attr;
+        double asked_s = now_s();
+        lock.unlock();
+        int error = core_.source->read(who, node.handle, offset, SMALL, false, piece->bytes, attr);
+        core_.counters.fetched_bytes += piece->bytes.size();
+        lock.lock();
+        if (error == ESTALE) core_.doubt_name(node);
+        if (error) return error == EAGAIN ? 0 : error;
+        core_.note(node, attr, asked_s);
+        bool is_whole = piece->end() == std::min(offset + SMALL, attr.size);
+        if (is_whole && !node.is_busy() && node.attr.version() == attr.version()) node.spare = piece;
+        return 0;
     }
 
     // Whether these bytes lie partly over others that are not at the main site yet.
@@ -179,189 +213,18 @@ class Files {
         }
     }
 
-    // Has all these chunks read and checked. Called with the lock held.
-    int fetch_range(std::unique_lock<std::mutex> &lock, const NodePtr &node, const DataPtr &data, const Who &who,
-                    size_t first, size_t last) {
-        bool is_stream = last > first + 1 || node->window > 4;
-        for (size_t i = first; i <= last && i < data->states.size(); i++)
-            if (i > first && data->states[i] == DataFile::ABSENT) fetch_later(node, data, who, i, true);
-        for (size_t i = first; i <= last;) {
-            if (i >= data->states.size()) return EAGAIN;
-            switch (data->states[i]) {
-                case DataFile::HERE: i++; break;
-                case DataFile::COMING:
-                    if (core_.wait(lock)) return EINTR;
-                    break;
-                default: {
-                    bool is_there = data->states[i] == DataFile::UNCHECKED;
-                    data->states[i] = DataFile::COMING;
-                    lock.unlock();
-                    int error = is_there && check(data, i) ? 0 : fetch(node, data, who, i, is_stream);
-                    lock.lock();
-                    if (error) return error;
-                }
-            }
-        }
-        return 0;
-    }
-
-    void fetch_later(const NodePtr &node, const DataPtr &data, const Who &who, size_t chunk, bool is_urgent) {
-        data->states[chunk] = DataFile::COMING;
-        core_.readers.add([this, node, data, who, chunk] { fetch(node, data, who, chunk, true); }, is_urgent);
-    }
-
-    // Whether a chunk from before this process is what it was. Then it counts as here.
-    bool check(const DataPtr &data, size_t chunk) {
-        std::string bytes;
-        uint32_t sum;
-        Version version;
-        {
-            std::lock_guard lock(core_.mutex);
-            if (chunk >= data->states.size()) return false;
-            sum = data->sums[chunk];
-            version = data->version;
-            bytes.resize(data->length(chunk));
-        }
-        ssize_t count = pread(data->fd, bytes.data(), bytes.size(), off_t(chunk * DataFile::CHUNK));
-        if (count != ssize_t(bytes.size()) || checksum(bytes) != sum) return false;
-        finish_chunk(data, version, chunk, DataFile::HERE, sum);
-        return true;
-    }
-
-    // `version`: the one that the chunk belongs to.
-    void finish_chunk(const DataPtr &data, const Version &version, size_t chunk, DataFile::State state, uint32_t sum) {
-        std::lock_guard lock(core_.mutex);
-        if (chunk < data->states.size()) {
-            if (data->version != version) state = DataFile::ABSENT;
-            data->states[chunk] = state;
-            data->sums[chunk] = sum;
-        }
-        core_.changed.notify_all();
-    }
-
-    // Reads a chunk from the server. Returns EAGAIN if the server has another version by now, and ENOSPC if the cache
-    // may not grow. `is_stream`: others are read at the same time, so this one needs no more than one connection.
-    int fetch(const NodePtr &node, const DataPtr &data, const Who &who, size_t chunk, bool is_stream) {
-        size_t length;
-        Version version;
-        {
-            std::lock_guard lock(core_.mutex);
-            version = data->version;
-            length = chunk < data->states.size() ? data->length(chunk) : 0;
-        }
-        uint64_t begin = chunk * DataFile::CHUNK;
-        size_t stripe = is_stream ? DataFile::CHUNK : Nfs::stripe_of(length);
-        std::vector<CallPtr> begun;
-        for (size_t at = 0; at < length; at += stripe)
-            begun.push_back(
-                core_.nfs.begin_read(who, node->handle, begin + at, uint32_t(std::min(stripe, length - at))));
-        std::string bytes;
-        bytes.reserve(length);
-        int error = length ? 0 : EAGAIN;
-        while (!error && bytes.size() < length) {
-            Reply reply;
-            std::optional<Attr> attr;
-            std::string_view more;
-            bool is_end = false;
-            double asked_s = now_s();
-            CallPtr call = bytes.size() % stripe ? nullptr : begun[bytes.size() / stripe];
-            uint32_t count = uint32_t(std::min(stripe - bytes.size() % stripe, length - bytes.size()));
-            error = core_.nfs.read(who, node->handle, begin + bytes.size(), count, reply, attr, more, is_end, call);
-            if (!error && !attr) error = core_.nfs.getattr(who, node->handle, attr.emplace());
-            if (error) break;
-            if (attr->version() != version || more.empty()) {
-                std::lock_guard lock(core_.mutex);
-                core_.note(*node, *attr, call ? call->began_s : asked_s);
-                error = EAGAIN;
-            }
-            bytes.append(more);
-        }
-        core_.counters.fetched_bytes += bytes.size();
-        if (!error) error = keep(*data, chunk, bytes);
-        finish_chunk(data, version, chunk, error ? DataFile::ABSENT : DataFile::HERE, error ? 0 : checksum(bytes));
-        return error;
-    }
-
-    int keep(DataFile &data, size_t chunk, std::string_view bytes) {
-        if (!core_.store.take_room(data.id, bytes.size())) return ENOSPC;
-        data.is_saved = false;
-        ssize_t count = pwrite(data.fd, bytes.data(), bytes.size(), off_t(chunk * DataFile::CHUNK));
-        return count == ssize_t(bytes.size()) ? 0 : ENOSPC;
-    }
-
-    // Reads from the server past the cache: for a full disk, or a file that changes all the time.
-    int read_past(const NodePtr &node, const Who &who, uint64_t offset, size_t size, std::string &bytes) {
-        if (int error = flush(node)) return error;
-        bytes.clear();
-        bool is_end = false;
-        while (bytes.size() < size && !is_end) {
-            Reply reply;
-            std::optional<Attr> attr;
-            std::string_view more;
-            uint32_t count = uint32_t(std::min(size - bytes.size(), SMALL));
-            int error = core_.nfs.read(who, node->handle, offset + bytes.size(), count, reply, attr, more, is_end);
-            if (error) return error;
-            bytes.append(more);
-            if (more.empty()) break;
-        }
-        core_.counters.read_bytes += bytes.size();
-        return 0;
-    }
-
-    // Asks ahead for what a program reads next if it reads on. Called with the lock held.
-    void plan_ahead(const NodePtr &node, const DataPtr &data, const Who &who, uint64_t offset, uint64_t end) {
-        bool is_on = offset == node->next_read || data->version.size <= SMALL;
-        node->window = is_on ? std::min<uint64_t>(std::max<uint64_t>(2 * node->window, 4), WINDOW_MAX) : 0;
-        node->next_read = end;
-        size_t next = (end + DataFile::CHUNK - 1) / DataFile::CHUNK;
-        for (size_t i = next; i < std::min(next + node->window, data->states.size()); i++)
-            if (data->states[i] == DataFile::ABSENT) fetch_later(node, data, who, i, false);
-    }
-
-    // The small files around this one, if another one of the directory was read a moment ago. A program may read them in
-    // any order. Called with the lock held.
-    void collect_siblings(Node &node, std::vector<NodePtr> &next) {
-        NodePtr parent = node.parent.lock();
-        if (!parent || !parent->directory) return;
-        double now = now_s();
-        bool is_one_of_many = now - parent->file_opened_s < 2 && parent->next_read != node.place;
-        parent->file_opened_s = now;
-        parent->next_read = node.place;
-        if (!is_one_of_many) return;
-        auto take = [&](const Entry &entry) {
-            const NodePtr &sibling = entry.node;
-            if (!sibling || !sibling->attr.is_file() || sibling->attr.size > DataFile::CHUNK) return;
-            if (sibling->ahead_s + core_.settings.max_age_s > now || sibling->is_busy() || sibling->opens) return;
-            sibling->ahead_s = now;
-            next.push_back(sibling);
-        };
-        std::map<uint64_t, Entry> &entries = parent->directory->entries;
-        auto middle = entries.lower_bound(node.place);
-        size_t count = 0;
-        for (auto at = middle; at != entries.end() && count < SIBLINGS; ++at, count++) take(at->second);
-        for (auto at = middle; at != entries.begin() && count < 2 * SIBLINGS; count++) take((--at)->second);
-    }
-
-    void read_ahead(const NodePtr &node, const Who &who) {
-        std::unique_lock lock(core_.mutex);
-        if (node->opens || node->is_busy() || !node->attr.size) return;
-        DataPtr data = data_of(*node);
-        if (data) fetch_range(lock, node, data, who, 0, data->states.size() - 1);
-        lock.unlock();
-        put_away(node);
-    }
-
     // Puts written bytes into the cache's own file. Chunks that were not here stay so, unless these bytes are all that
     // they have. Called with the lock held, which it releases while it writes.
     void store(std::unique_lock<std::mutex> &lock, Node &node, uint64_t offset, std::string_view bytes) {
-        DataPtr data = data_of(node);
+        DataPtr data = node.data;
         uint64_t end = offset + bytes.size(), old = data ? data->version.size : node.attr.size;
         node.attr.size = std::max(node.attr.size, end);
         if (!data) return;
         size_t first = offset / DataFile::CHUNK, last = (end - 1) / DataFile::CHUNK;
         if (end > old) data->resize(end);
         for (size_t i = first; i <= last; i++) {
-            while (data->states[i] == DataFile::COMING) core_.changed.wait_for(lock, std::chrono::milliseconds(250));
+            while (data->states[i] == DataFile::COMING && core_.is_serving)
+                core_.changed.wait_for(lock, std::chrono::milliseconds(250));
             uint64_t begin = i * DataFile::CHUNK, stop = std::max(begin, std::min(begin + DataFile::CHUNK, old));
             bool covers_all = offset <= begin && end >= stop, leaves_gap = offset > stop;
             // An unchecked chunk would have to be read first.
@@ -370,7 +233,8 @@ class Files {
             data->sums[i] = 0;
         }
         size_t edge = old / DataFile::CHUNK;  // the chunk that was the last one is longer now
-        if (old % DataFile::CHUNK && edge < first) data->states[edge] = DataFile::ABSENT;
+        if (old % DataFile::CHUNK && edge < first && data->states[edge] != DataFile::COMING)
+            data->states[edge] = DataFile::ABSENT;
         data->is_saved = false;
         lock.unlock();
         bool is_kept = core_.store.take_room(data->id, end > old ? end - std::max(old, offset) : 0) &&
@@ -385,17 +249,19 @@ class Files {
         Writing *writing = node->writing.get();
         if (!writing) return;
         bool is_short = writing->queue.size() == 1 && writing->under_way.empty();
-        while (!writing->queue.empty() && (all || writing->queue.size() > 1 || writing->queue.front().bytes.size() >= PIECE)) {
+        while (!writing->queue.empty() &&
+               (all || writing->queue.size() > 1 || writing->queue.front().bytes.size() >= PIECE)) {
             auto piece = std::make_shared<Piece>(std::move(writing->queue.front()));
             writing->queue.pop_front();
             writing->under_way.emplace_back(piece->offset, piece->end());
-            core_.senders.add([this, node, piece, is_short, who = writing->who] { deliver(node, *piece, who, is_short); });
+            core_.senders.add(
+                [this, node, piece, is_short, who = writing->who] { deliver(node, *piece, who, is_short); });
         }
     }
 
     void deliver(const NodePtr &node, const Piece &piece, const Who &who, bool is_short) {
         std::vector<Change> changes;
-        int error = core_.nfs.write(who, node->handle, piece.offset, piece.bytes, is_short, changes);
+        int error = core_.source->write(who, node->handle, piece.offset, piece.bytes, is_short, changes);
         core_.counters.written_bytes += piece.bytes.size();
         std::lock_guard lock(core_.mutex);
         Writing &writing = *node->writing;
@@ -403,87 +269,46 @@ class Files {
         auto own = std::find(writing.under_way.begin(), writing.under_way.end(), std::pair(piece.offset, piece.end()));
         writing.under_way.erase(own);
         writing.changes.insert(writing.changes.end(), changes.begin(), changes.end());
+        if (error == ESTALE) core_.doubt_name(*node);
         if (error && !writing.error) writing.error = error;
         settle_if_done(node);
     }
 
-    // When nothing is unsent any more: finds out whether the file is now what the writes here have made of it. Each
-    // answer says from which version its write has led to which. Called with the lock held.
+    // When nothing is unsent any more: keeps the cached content if the file is what the writes here have made of it.
+    // Called with the lock held.
     void settle_if_done(const NodePtr &node) {
         core_.changed.notify_all();
         Writing &writing = *node->writing;
         if (writing.is_busy()) return;
         core_.writers.erase(node);
-        std::vector<Change> left = std::move(writing.changes);
-        writing.changes.clear();
+        node->changed_here_s = now_s();
+        std::vector<Change> changes = std::exchange(writing.changes, {});
         std::optional<Attr> latest;
-        for (bool has_more = true; has_more;) {
-            has_more = false;
-            for (auto each = left.begin(); each != left.end();) {
-                if (!each->before || !each->after || !is_known(writing, *each->before)) {
-                    ++each;
-                    continue;
-                }
-                writing.made.push_back(each->after->version());
-                if (!latest || std::pair(latest->ctime, latest->size) <= std::pair(each->after->ctime, each->after->size))
-                    latest = each->after;
-                each = left.erase(each);
-                has_more = true;
-            }
+        std::set<Version> made{writing.began};
+        for (const Change &each : changes) {
+            if (!each.after) continue;
+            made.insert(each.after->version());
+            if (!latest || std::pair(latest->ctime, latest->size) <= std::pair(each.after->ctime, each.after->size))
+                latest = each.after;
         }
+        // NFS-Ganesha does not say how a file was before a write. Then only a file that was filled here is certain.
+        bool is_ours = latest && !writing.error && latest->size == node->attr.size;
+        for (const Change &each : changes)
+            is_ours &= each.after && (each.before ? made.count(*each.before) != 0 : node->is_filled_here);
+        if (latest) core_.set_attr(*node, *latest, writing.began_s);
         node->asked_s = now_s();
-        node->until_s = 0;  // the next one who asks gets the main site's answer
-        if (!left.empty() || writing.error || !latest) {
-            writing.made.clear();
+        if (!latest || writing.error) core_.doubt(*node);
+        if (!is_ours) {
             node->data = nullptr;
-            core_.housework.add([this, node] { core_.store.forget(node->handle); });
-            return;
+            return core_.store.forget(node->handle);
         }
-        bool is_single = writing.made.size() == 2;
-        node->attr = *latest;
         if (node->data) node->data->become(latest->version());
-        if (is_single) {
-            writing.made = {latest->version()};
-            node->until_s = node->asked_s + core_.settings.max_age_s;
-        } else {  // the answers do not say which write was the last one
-            core_.readers.add([this, node, who = writing.who] {
-                Found found;
-                names_.getattr(node, who, found);
-            });
-        }
-        if (!node->opens) core_.housework.add([this, node] { put_away(node); });
-    }
-
-    // Computes missing checksums, notes in the database what is here, and closes the file.
-    void put_away(const NodePtr &node) {
-        std::unique_lock lock(core_.mutex);
-        DataPtr data = node->data;
-        if (!data || node->opens || node->is_busy()) return;
-        if (!data->is_saved) {
-            data->is_saved = true;
-            Version version = data->version;
-            std::vector<uint32_t> sums = data->sums;
-            std::vector<uint8_t> states = data->states;
-            lock.unlock();
-            std::string bytes;
-            for (size_t i = 0; i < sums.size(); i++) {
-                bool is_here = states[i] == DataFile::HERE || states[i] == DataFile::UNCHECKED;
-                if (!is_here)
-                    sums[i] = 0;
-                else if (!sums[i])
-                    sums[i] = data->read(i, bytes) ? checksum(bytes) : 0;
-            }
-            lock.lock();
-            if (!data->is_saved || data->version != version) return;  // changed meanwhile: its next closer comes here
-            lock.unlock();
-            core_.store.save(data->id, version, sums);
-            lock.lock();
-        }
-        if (node->data == data && !node->opens && !node->is_busy() && data->is_saved) node->data = nullptr;
+        if (!node->opens) chunks_.put_away_later(node);
     }
 
     Core &core_;
     Names &names_;
+    Chunks &chunks_;
 };
 
 }  // namespace ctdbpy_cache

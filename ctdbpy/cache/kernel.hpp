@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// What the kernel is told without a question, and attributes as it wants them.
+// The kernel's side of FUSE: its attributes, the program behind a request, and news that it has not asked for.
 #pragma once
 
 #define FUSE_USE_VERSION 312
 #include <fuse_lowlevel.h>
+
+#include <csignal>
+#include <fstream>
 
 #include "core.hpp"
 
@@ -27,50 +30,40 @@ inline struct stat stat_of(const Attr &attr) {
     return found;
 }
 
-// Tells the kernel that files have changed. The kernel may wait for an answer from the mount before it takes the news,
-// so a thread of its own brings them.
-class KernelNews {
+// While a program waits for this thread, the thread notices if the program is killed.
+class Serving {
   public:
-    void start(fuse_session *session) {
-        thread_ = std::thread([this, session] { run(session); });
+    explicit Serving(fuse_req_t request) {
+        program_was_killed = [request] {
+            if (!fuse_req_interrupted(request)) return false;
+            std::ifstream status("/proc/" + std::to_string(fuse_req_ctx(request)->pid) + "/status");
+            for (std::string line; std::getline(status, line);)
+                if (line.rfind("SigPnd:", 0) == 0)
+                    return (std::stoull(line.substr(7), nullptr, 16) >> (SIGKILL - 1) & 1) != 0;
+            return true;  // it is gone
+        };
     }
-
-    void add(uint64_t id) {
-        std::lock_guard lock(mutex_);
-        changed_.push_back(id);
-        more_.notify_one();
-    }
-
-    void stop() {
-        {
-            std::lock_guard lock(mutex_);
-            is_stopping_ = true;
-            more_.notify_all();
-        }
-        thread_.join();
-    }
-
-  private:
-    void run(fuse_session *session) {
-        std::unique_lock lock(mutex_);
-        while (!is_stopping_) {
-            if (changed_.empty()) {
-                more_.wait(lock);
-                continue;
-            }
-            uint64_t id = changed_.front();
-            changed_.pop_front();
-            lock.unlock();
-            fuse_lowlevel_notify_inval_inode(session, id, 0, 0);
-            lock.lock();
-        }
-    }
-
-    std::mutex mutex_;
-    std::condition_variable more_;
-    std::deque<uint64_t> changed_;
-    bool is_stopping_ = false;
-    std::thread thread_;
+    ~Serving() { program_was_killed = nullptr; }
 };
+
+inline Who who(fuse_req_t request) {
+    const fuse_ctx *context = fuse_req_ctx(request);
+    Who found{uint32_t(context->uid), uint32_t(context->gid), {}};
+    if (!found.uid) return found;
+    gid_t groups[64];
+    int count = fuse_req_getgroups(request, 64, groups);
+    for (int i = 0; i < std::min(count, 64); i++)
+        if (groups[i] != context->gid) found.groups.push_back(groups[i]);
+    return found;
+}
+
+// Makes the kernel ask again for the attributes of an inode. It does not wait.
+//
+// News never make the kernel drop names or pages. Those requests wait for locks that programs hold while they wait for
+// the cache, so a cache that is killed at such a moment would never end. Names get a short life instead, and pages are
+// dropped by the next open.
+inline int drop_attributes(fuse_session *session, uint64_t id) {
+    return fuse_lowlevel_notify_inval_inode(session, id, -1, 0);
+}
 
 }  // namespace ctdbpy_cache

@@ -1,141 +1,90 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Names and attributes: looked up in whole directories, which are read ahead of the program that walks them.
+// Names and attributes: looked up in what is known, and changed at the main site.
 #pragma once
 
-#include "core.hpp"
+#include "listings.hpp"
 
 namespace ctdbpy_cache {
 
-// What the kernel may keep, and for how long. Without a node, the name does not exist.
-struct Found {
-    NodePtr node;
-    Attr attr;
-    double name_until_s = 0, attr_until_s = 0;
-};
-
 class Names {
   public:
-    explicit Names(Core &core) : core_(core) {}
+    Names(Core &core, Listings &listings) : core_(core), listings_(listings) {}
 
-    int lookup(const NodePtr &parent, const std::string &name, const Who &who, Found &found) {
-        bool was_listed = false;
-        for (int tries = 0; tries < 3; tries++) {
-            std::unique_lock lock(core_.mutex);
-            Directory *directory = parent->directory.get();
-            double now = now_s();
-            if (directory && (directory->until_s > now || core_.nfs.transport.is_cut())) {
-                bool is_old = directory->until_s <= now;
-                Entry *entry = directory->find(name);
-                double until_s = is_old ? now + SHORT_S : directory->until_s;
-                if (is_old) core_.counters.stale_answers++;
-                if (!entry) {
-                    found.name_until_s = until_s;
-                    return ENOENT;
-                }
-                if (entry->node && entry->node->asked_s && (entry->node->until_s > now || is_old || entry->node->is_busy())) {
-                    fill(entry->node, until_s, found);
-                    return 0;
-                }
-            }
-            // One more question of the same cost answers for all names.
-            bool is_worthwhile = directory ? directory->entries.size() <= MANY
-                                           : !parent->asked.count(name) &&
-                                                 (parent->asked.size() >= 2 || core_.nfs.transport.is_cut());
-            lock.unlock();
-            if (was_listed || !is_worthwhile) break;
-            was_listed = true;
-            int error = list(parent, who);
-            if (error && error != EHOSTDOWN) break;
-        }
-        return ask(parent, name, who, found);
-    }
-
-    int getattr(const NodePtr &node, const Who &who, Found &found) {
-        double asked_s = now_s();
-        {
-            std::lock_guard lock(core_.mutex);
-            if (node->until_s > asked_s || node->is_busy()) {
-                core_.counters.answers++;
-                fill(node, 0, found);
-                return 0;
-            }
-        }
-        Attr attr;
-        int error = core_.nfs.getattr(who, node->handle, attr,
-                                      node->asked_s ? Patience::FORGOING : Patience::NEEDED);
+    // Whether the answer is known and trusted. Then it is in `found`.
+    bool recall(const NodePtr &parent, const std::string &name, Found &found) {
         std::lock_guard lock(core_.mutex);
-        if (!error) core_.note(*node, attr, asked_s);
-        if (error == EHOSTDOWN && node->asked_s) {
-            core_.counters.stale_answers++;
-            error = 0;
-        }
-        fill(node, 0, found);
-        return error;
+        return find(parent, name, found) && found.name_until_s > now_s() && (!found.node || is_fresh(*found.node));
     }
 
-    // Makes sure that a directory is known as a whole. Returns 0 also for an old listing while the line is cut.
-    int list(const NodePtr &node, const Who &who) {
-        bool must_wait = false;
-        for (int tries = 0;; tries++) {
-            std::unique_lock lock(core_.mutex);
-            while (!is_fresh(*node) && node->is_listing)
-                if (core_.wait(lock)) return EINTR;
-            if (is_fresh(*node)) return 0;
-            node->is_listing = true;
-            uint64_t edits = node->edits;
-            bool is_known = node->directory != nullptr;
-            size_t size = is_known ? node->directory->entries.size() : 0;
-            Version known = node->attr.version();
-            lock.unlock();
-
-            double asked_s = now_s();
-            std::vector<Listed> listed;
-            std::optional<Attr> attr;
-            Patience patience = must_wait ? Patience::NEEDED : Patience::FORGOING;
-            int error = 0;
-            bool is_same = false;
-            if (size > MANY) {
-                error = core_.nfs.getattr(who, node->handle, attr.emplace(), patience);
-                is_same = !error && attr->version() == known;
-            }
-            if (!error && !is_same) error = core_.nfs.list(who, node->handle, listed, attr, patience);
-            if (error == EHOSTDOWN && !is_known) is_known = recall(node);
-
-            lock.lock();
-            node->is_listing = false;
-            core_.changed.notify_all();
-            if (error == EHOSTDOWN && is_known) {
-                core_.counters.stale_answers++;
-                return 0;
-            }
-            if (error == EHOSTDOWN && !must_wait && !core_.settings.fails_when_cut) {
-                must_wait = true;
-                continue;
-            }
-            if (error) return error;
-            if (is_same) {
-                node->directory->until_s = asked_s + core_.settings.max_age_s;
-                return 0;
-            }
-            if (node->edits != edits && tries < 3) continue;  // it may lack a name that was made here meanwhile
-            merge(node, listed, attr, asked_s, node->edits == edits);
-            std::string packed = listed.size() <= KEPT_MAX ? pack(*node) : std::string();
-            lock.unlock();
-            if (!packed.empty())
-                core_.housework.add([this, node, packed] { core_.store.set_listing(node->handle, packed); });
+    // Returns 0 also if the name does not exist.
+    int lookup(const NodePtr &parent, const std::string &name, const Who &who, Found &found) {
+        if (recall(parent, name, found)) return 0;
+        std::unique_lock lock(core_.mutex);
+        // The whole directory is read as soon as single questions have cost as much.
+        size_t names = parent->directory ? parent->directory->entries.size() : parent->attr.size / BYTES_A_NAME;
+        bool is_outdated = parent->directory && !listings_.is_fresh(*parent);
+        bool is_cheap = names <= Core::FEW_NAMES && (is_outdated || (!parent->directory && parent->is_listing));
+        bool is_worthwhile = is_cheap || ++parent->misses > 2 + names / Core::FEW_NAMES;
+        if (!is_worthwhile) listings_.list_later(parent, who);
+        lock.unlock();
+        if (is_worthwhile) {
+            if (listings_.list(parent, who, Patience::FORGOING, !is_cheap) == EINTR) return EINTR;
+            if (recall(parent, name, found)) return 0;
+        }
+        int error = ask(parent, name, who, found, Patience::FORGOING);
+        if (error != EHOSTDOWN) return error;
+        listings_.list(parent, who, Patience::FORGOING);  // from the disk
+        lock.lock();
+        if (find(parent, name, found)) {
+            core_.counters.stale_answers++;
             return 0;
         }
+        lock.unlock();
+        return ask(parent, name, who, found, Patience::NEEDED);
     }
 
-    // Asks for the directories that a program may open next: those below this one, and the ones beside it.
-    void look_ahead(const NodePtr &node, const Who &who) {
-        std::vector<NodePtr> next;
-        {
-            std::lock_guard lock(core_.mutex);
-            collect(*node, Directory::FIRST_PLACE, AHEAD, 1, next);
-            if (NodePtr parent = node->parent.lock()) collect(*parent, node->place + 1, AHEAD / 4, 1, next);
+    // Makes sure that the node's attributes can be trusted, unless the line is cut.
+    int getattr(const NodePtr &node, const Who &who) {
+        std::unique_lock lock(core_.mutex);
+        if (is_fresh(*node)) return 0;
+        bool is_known = node->asked_s != 0;
+        lock.unlock();
+        double asked_s = now_s();
+        Attr attr;
+        int error = core_.source->getattr(who, node->handle, attr, is_known ? Patience::FORGOING : Patience::NEEDED);
+        lock.lock();
+        if (!error) core_.note(*node, attr, asked_s);
+        if (error == ESTALE) core_.doubt_name(*node);
+        if (error != EHOSTDOWN || !is_known) return error;
+        core_.counters.stale_answers++;
+        return 0;
+    }
+
+    // Whether anything is known of the name, however old. Called with the lock held.
+    bool find(const NodePtr &parent, const std::string &name, Found &found) {
+        if (auto pending = parent->pending.find(name); pending != parent->pending.end()) {
+            found = {pending->second, now_s() + 0.1};
+        } else if (auto asked = parent->asked.find(name); asked != parent->asked.end()) {
+            found = {asked->second.node, core_.until_s(asked->second.check)};
+        } else {
+            if (!parent->directory) return false;
+            Entry *entry = parent->directory->find(name);
+            if (entry && (!entry->node || !entry->node->asked_s)) return false;
+            found = {entry ? entry->node : nullptr, core_.until_s(parent->directory->check)};
         }
-        for (const NodePtr &each : next) ask_ahead(each, who, 1);
+        return true;
+    }
+
+    // Notes what a name stands for, by a question or a change begun at `asked_s`. Called with the lock held.
+    void learn(const NodePtr &parent, const std::string &name, const NodePtr &node, double asked_s) {
+        if (parent->pending.count(name)) return;
+        if (parent->asked.size() >= ASKED_MAX && !parent->is_listing)
+            std::erase_if(parent->asked,
+                          [](const auto &each) { return !each.second.node || !each.second.node->opens; });
+        Check check = core_.check_of(*parent, asked_s);
+        if (!check.asked_s && parent->directory) parent->directory->check = {};
+        parent->asked[name] = {node, check, now_s()};
+        listings_.show(parent, name, node);
     }
 
     // `flags` as in open(2): O_EXCL and O_TRUNC count.
@@ -146,18 +95,18 @@ class Names {
         Wish wish{.mode = mode & 07777};
         if (flags & O_TRUNC) wish.size = 0;
         int error = make(parent, name, who, found, wish, [&](Made &made, Change &change) {
-            return core_.nfs.create(who, parent->handle, name, wish, verifier, made, change);
+            return core_.source->create(who, parent->handle, name, wish, verifier, made, change);
         });
         if (error || !is_exclusive) return error;
         wish.size.reset();
         wish.set_atime = wish.set_mtime = Wish::NOW;  // the server keeps the verifier there
-        return setattr(found.node, who, wish, found);
+        return setattr(found.node, who, wish);
     }
 
     int mkdir(const NodePtr &parent, const std::string &name, const Who &who, mode_t mode, Found &found) {
         Wish wish{.mode = mode & 07777};
         return make(parent, name, who, found, wish, [&](Made &made, Change &change) {
-            return core_.nfs.mkdir(who, parent->handle, name, wish, made, change);
+            return core_.source->mkdir(who, parent->handle, name, wish, made, change);
         });
     }
 
@@ -166,26 +115,30 @@ class Names {
         if (S_ISREG(mode)) return create(parent, name, who, mode, O_EXCL, found);
         Wish wish{.mode = mode & 07777};
         return make(parent, name, who, found, wish, [&](Made &made, Change &change) {
-            return core_.nfs.mknod(who, parent->handle, name, mode, device, wish, made, change);
+            return core_.source->mknod(who, parent->handle, name, mode, device, wish, made, change);
         });
     }
 
     int symlink(const NodePtr &parent, const std::string &name, const Who &who, const std::string &target,
                 Found &found) {
         return make(parent, name, who, found, Wish{}, [&](Made &made, Change &change) {
-            return core_.nfs.symlink(who, parent->handle, name, target, made, change);
+            return core_.source->symlink(who, parent->handle, name, target, made, change);
         });
     }
 
     int readlink(const NodePtr &node, const Who &who, std::string &target) {
         {
             std::lock_guard lock(core_.mutex);
-            if (node->target && node->until_s > now_s()) {
+            if (node->target) {  // the target of a link never changes
                 target = *node->target;
                 return 0;
             }
         }
-        int error = core_.nfs.readlink(who, node->handle, target);
+        std::string fact = "link " + node->handle;
+        target = core_.source->is_cut() ? core_.store.fact(fact) : "";
+        if (!target.empty()) return 0;
+        int error = core_.source->readlink(who, node->handle, target);
+        if (!error) core_.store.set_fact(fact, target);
         std::lock_guard lock(core_.mutex);
         if (!error) node->target = std::make_unique<std::string>(target);
         return error;
@@ -195,19 +148,17 @@ class Names {
         Change change;
         std::optional<Attr> attr;
         bool was_repeated = false;
-        double asked_s = now_s();
-        int error = core_.nfs.link(who, node->handle, parent->handle, name, attr, change, was_repeated);
+        double asked_s = begin_change({parent, node});
+        int error = core_.source->link(who, node->handle, parent->handle, name, attr, change, was_repeated);
         if (error == EEXIST && was_repeated && is_same(parent, name, who, *node)) error = 0;
         std::lock_guard lock(core_.mutex);
         core_.note_names(*parent, change, asked_s);
         if (error) return error;
-        node->may_touch = true;
-        if (attr)
-            core_.note(*node, *attr, asked_s);
-        else
-            node->until_s = 0;
-        enter(*parent, name, node->attr.fileid, node);
-        fill(node, asked_s + core_.settings.max_age_s, found);
+        Change own{{}, attr};
+        if (attr && attr->version().has_content_of(node->attr.version())) own.before = node->attr.version();
+        core_.note_own(*node, own, asked_s);
+        learn(parent, name, node, asked_s);
+        found = {node, core_.until_s({asked_s})};
         return 0;
     }
 
@@ -217,11 +168,11 @@ class Names {
             if (hide_if_open(parent, name, who, error)) return error;
         }
         Change change;
-        double asked_s = now_s();
-        int error = core_.nfs.remove(who, parent->handle, name, is_directory, change);
+        double asked_s = begin_change({parent});
+        int error = core_.source->remove(who, parent->handle, name, is_directory, change);
         std::lock_guard lock(core_.mutex);
         core_.note_names(*parent, change, asked_s);
-        if (!error || error == ENOENT) drop_name(*parent, name);
+        if (!error || error == ENOENT) drop_name(parent, name, asked_s);
         return error;
     }
 
@@ -229,34 +180,40 @@ class Names {
                const Who &who) {
         int error = 0;
         NodePtr node = known(from, name);
-        if (node != known(to, new_name)) hide_if_open(to, new_name, who, error);
+        NodePtr replaced = known(to, new_name);
+        if (node != replaced) hide_if_open(to, new_name, who, error);
         if (error) return error;
         Change from_change, to_change;
         bool was_repeated = false;
-        double asked_s = now_s();
-        error = core_.nfs.rename(who, from->handle, name, to->handle, new_name, from_change, to_change, was_repeated);
+        double asked_s = begin_change({from, to, node});
+        error = core_.source->rename(who, from->handle, name, to->handle, new_name, from_change, to_change,
+                                     was_repeated);
         // The first sending has renamed it, and its answer was lost.
         if (error == ENOENT && was_repeated && node && is_same(to, new_name, who, *node)) error = 0;
         std::lock_guard lock(core_.mutex);
         core_.note_names(*from, from_change, asked_s);
         if (from != to) core_.note_names(*to, to_change, asked_s);
         if (error) return error;
-        uint64_t fileid = node ? node->attr.fileid : 0;
-        if (node && node == known_locked(*to, new_name)) return 0;  // two names of one file: both stay
-        drop_name(*to, new_name);
-        leave(*from, name);
-        if (node) node->may_touch = true;
-        enter(*to, new_name, fileid, node);
+        if (node && node == replaced) return 0;  // two names of one file: both stay
+        if (replaced) lose_link(replaced);
+        learn(from, name, nullptr, asked_s);
+        learn(to, new_name, node, asked_s);
+        if (!node) {
+            core_.doubt(*to);
+            return 0;
+        }
+        node->may_touch = true;
+        core_.recheck(*node);
         return 0;
     }
 
-    int setattr(const NodePtr &node, const Who &who, const Wish &wish, Found &found) {
+    int setattr(const NodePtr &node, const Who &who, const Wish &wish) {
         Change change;
-        double asked_s = now_s();
-        int error = core_.nfs.setattr(who, node->handle, wish, change);
+        double asked_s = begin_change({node});
+        int error = core_.source->setattr(who, node->handle, wish, change);
         std::lock_guard lock(core_.mutex);
         core_.note_own(*node, change, asked_s);
-        fill(node, 0, found);
+        if (error == ESTALE) core_.doubt_name(*node);
         return error;
     }
 
@@ -271,129 +228,99 @@ class Names {
     }
 
   private:
-    static constexpr size_t MANY = 2000, KEPT_MAX = 20'000, AHEAD = 256, AHEAD_WAITING_MAX = 2000;
-    static constexpr uint64_t AHEAD_BYTES_MAX = 256 << 10;  // some thousand names
-    static constexpr double SHORT_S = 1;
+    static constexpr size_t BYTES_A_NAME = 24, ASKED_MAX = 10'000;
 
-    bool is_fresh(const Node &node) { return node.directory && node.directory->until_s > now_s(); }
-
-    void fill(const NodePtr &node, double name_until_s, Found &found) {
-        found.node = node;
-        found.attr = node->attr;
-        found.name_until_s = name_until_s;
-        found.attr_until_s = node->is_busy() ? 0 : node->until_s;
-    }
-
-    NodePtr known_locked(Node &parent, const std::string &name) {
-        if (parent.directory) {
-            Entry *entry = parent.directory->find(name);
-            return entry ? entry->node : nullptr;
-        }
-        auto asked = parent.asked.find(name);
-        return asked == parent.asked.end() ? nullptr : asked->second;
-    }
+    bool is_fresh(const Node &node) { return node.draft || node.is_busy() || core_.trusts(node.check); }
 
     NodePtr known(const NodePtr &parent, const std::string &name) {
         std::lock_guard lock(core_.mutex);
-        return known_locked(*parent, name);
+        Found found;
+        find(parent, name, found);
+        return found.node;
     }
 
-    void drop_name(Node &parent, const std::string &name) {
-        if (NodePtr node = known_locked(parent, name)) {
-            node->may_touch = true;
-            node->until_s = 0;
-            if (node->attr.is_file() && node->attr.nlink <= 1 && !node->opens)
-                core_.housework.add([this, node] { core_.store.forget(node->handle); });
-        }
-        leave(parent, name);
+    // News of a change may come before the server's answer does. Returns the time.
+    double begin_change(std::initializer_list<NodePtr> nodes) {
+        std::lock_guard lock(core_.mutex);
+        for (const NodePtr &node : nodes)
+            if (node) node->changed_here_s = now_s();
+        return now_s();
     }
 
-    static void enter(Node &parent, const std::string &name, uint64_t fileid, const NodePtr &node) {
-        if (parent.directory)
-            parent.directory->put(name, fileid, node);
-        else if (node)
-            parent.asked[name] = node;
+    void drop_name(const NodePtr &parent, const std::string &name, double asked_s) {
+        if (Found found; find(parent, name, found) && found.node) lose_link(found.node);
+        learn(parent, name, nullptr, asked_s);
     }
 
-    static void leave(Node &parent, const std::string &name) {
-        if (parent.directory) parent.directory->erase(name);
-        parent.asked.erase(name);
+    void lose_link(const NodePtr &node) {
+        node->may_touch = true;
+        node->check = {};
+        if ((node->attr.is_directory() || node->attr.nlink <= 1) && !node->opens)
+            core_.housework.add([this, node] { core_.store.forget(node->handle); });
     }
 
     bool is_same(const NodePtr &parent, const std::string &name, const Who &who, const Node &node) {
         Made made;
-        return core_.nfs.lookup(who, parent->handle, name, made) == 0 && made.handle == node.handle;
+        return core_.source->lookup(who, parent->handle, name, made) == 0 && made.handle == node.handle;
     }
 
     // Asks the server for one name.
-    int ask(const NodePtr &parent, const std::string &name, const Who &who, Found &found) {
+    int ask(const NodePtr &parent, const std::string &name, const Who &who, Found &found, Patience patience) {
         double asked_s = now_s();
-        NodePtr old;
-        {
-            std::lock_guard lock(core_.mutex);
-            if (auto known = parent->asked.find(name); known != parent->asked.end()) old = known->second;
-        }
         Made made;
-        int error = core_.nfs.lookup(who, parent->handle, name, made, old ? Patience::FORGOING : Patience::NEEDED);
-        if (!error && !made.attr) error = core_.nfs.getattr(who, made.handle, made.attr.emplace());
+        int error = core_.source->lookup(who, parent->handle, name, made, patience);
+        if (!error && !made.attr) error = core_.source->getattr(who, made.handle, made.attr.emplace(), patience);
         std::lock_guard lock(core_.mutex);
-        if (error == EHOSTDOWN && old) {
-            core_.counters.stale_answers++;
-            fill(old, now_s() + SHORT_S, found);
-            return 0;
-        }
-        found.name_until_s = asked_s + core_.settings.max_age_s;
-        if (error) {
-            if (error == ENOENT) drop_name(*parent, name);
-            return error;
-        }
-        NodePtr node = core_.node_of(made.handle);
-        core_.note(*node, *made.attr, asked_s);
-        enter(*parent, name, made.attr->fileid, node);
-        fill(node, found.name_until_s, found);
+        if (error == ESTALE) core_.doubt_name(*parent);
+        if (error && error != ENOENT) return error;
+        NodePtr node = error ? nullptr : core_.node_of(made.handle);
+        if (node) core_.note(*node, *made.attr, asked_s);
+        // A program here may have changed the name meanwhile. This answer is good for its own caller, but not kept.
+        auto other = parent->asked.find(name);
+        bool is_overtaken = other != parent->asked.end() && other->second.learned_s > asked_s;
+        is_overtaken |= parent->directory && parent->directory->listed_s > asked_s;
+        found = {node, 0};
+        if (!is_overtaken) learn(parent, name, node, asked_s);
+        if (!is_overtaken || parent->pending.count(name)) find(parent, name, found);
         return 0;
     }
 
     template <class Deed>
     int make(const NodePtr &parent, const std::string &name, const Who &who, Found &found, const Wish &wish,
              const Deed &deed) {
-        {
-            std::lock_guard lock(core_.mutex);
-            parent->edits++;
-        }
         Made made;
         Change change;
-        double asked_s = now_s();
+        double asked_s = begin_change({parent});
         int error = deed(made, change);
         if (error == EALREADY) {
             // It exists, perhaps by the first sending. Another client's would hardly have the same owner and mode,
             // and be as young.
-            error = core_.nfs.lookup(who, parent->handle, name, made);
+            error = core_.source->lookup(who, parent->handle, name, made);
             bool is_ours = !error && made.attr && made.attr->uid == who.uid && made.attr->nlink <= 2 &&
                            (!wish.mode || (made.attr->mode & 07777) == *wish.mode) &&
                            made.attr->ctime == made.attr->mtime;
             if (!is_ours) error = EEXIST;
         }
-        if (!error && made.handle.empty()) error = core_.nfs.lookup(who, parent->handle, name, made);
-        if (!error && !made.attr) error = core_.nfs.getattr(who, made.handle, made.attr.emplace());
+        if (!error && made.handle.empty()) error = core_.source->lookup(who, parent->handle, name, made);
+        if (!error && !made.attr) error = core_.source->getattr(who, made.handle, made.attr.emplace());
         std::lock_guard lock(core_.mutex);
         core_.note_names(*parent, change, asked_s);
+        if (error == EEXIST) core_.doubt(*parent);
+        if (error == ESTALE) core_.doubt_name(*parent);
         if (error) return error;
         NodePtr node = core_.node_of(made.handle);
+        node->changed_here_s = now_s();
+        bool is_empty = made.attr->is_directory() && !node->directory;
+        if (is_empty) node->directory = std::make_unique<Directory>();
         core_.note(*node, *made.attr, asked_s);
-        enter(*parent, name, made.attr->fileid, node);
-        if (parent->directory) place(parent, node, parent->directory->places[name]);
-        if (made.attr->is_directory() && !node->directory) {  // it is new, and so empty
-            node->directory = std::make_unique<Directory>();
-            node->directory->until_s = asked_s + core_.settings.max_age_s;
+        learn(parent, name, node, asked_s);
+        if (is_empty) {
+            node->directory->reader = who;
+            node->directory->check = core_.check_of(*node, asked_s);
+            core_.unsaved.insert(node);
         }
-        fill(node, asked_s + core_.settings.max_age_s, found);
+        found = {node, core_.until_s({asked_s})};
         return 0;
-    }
-
-    static void place(const NodePtr &parent, const NodePtr &node, uint64_t place) {
-        node->parent = parent;
-        node->place = place;
     }
 
     // An open file keeps its content until it is closed: it gets another name now, and is removed later.
@@ -402,107 +329,24 @@ class Names {
         {
             std::lock_guard lock(core_.mutex);
             if (!node || !node->opens || node->hidden || !node->attr.is_file()) return false;
+            node->is_live = true;  // its last closer has to find this node, not a snapshot
         }
         char hidden[40];
         snprintf(hidden, sizeof hidden, ".nfs%016llx%08llx", (unsigned long long)node->attr.fileid,
                  (unsigned long long)node->id);
         error = rename(parent, name, parent, hidden, who);
-        std::lock_guard lock(core_.mutex);
         if (error) return true;
+        std::unique_lock lock(core_.mutex);
         node->hidden = {parent, hidden};
-        leave(*parent, hidden);
-        return true;
-    }
-
-    void merge(const NodePtr &node, const std::vector<Listed> &listed, const std::optional<Attr> &attr, double asked_s,
-               bool is_certain) {
-        if (!node->directory) node->directory = std::make_unique<Directory>();
-        node->asked.clear();
-        Directory &directory = *node->directory;
-        directory.round++;
-        for (const Listed &each : listed) {
-            NodePtr child = each.handle.empty() ? nullptr : core_.node_of(each.handle);
-            if (child && each.attr) core_.note(*child, *each.attr, asked_s);
-            Entry &entry = directory.put(each.name, each.fileid, child);
-            entry.round = directory.round;
-            if (child) place(node, child, directory.places[entry.name]);
-        }
-        for (auto at = directory.entries.begin(); at != directory.entries.end();) {
-            auto next = std::next(at);
-            if (at->second.round != directory.round) directory.erase(std::string(at->second.name));
-            at = next;
-        }
-        if (attr) core_.note(*node, *attr, asked_s);
-        directory.until_s = is_certain ? asked_s + core_.settings.max_age_s : 0;
-    }
-
-    void collect(Node &node, uint64_t place, size_t count, int depth, std::vector<NodePtr> &next) {
-        if (!node.directory) return;
-        double now = now_s();
-        for (auto at = node.directory->entries.lower_bound(place); at != node.directory->entries.end() && count; ++at) {
-            const NodePtr &child = at->second.node;
-            if (!child || !child->attr.is_directory() || child->attr.size > AHEAD_BYTES_MAX) continue;
-            count--;
-            bool was_asked = child->ahead_s + core_.settings.max_age_s > now && child->ahead_depth >= depth;
-            if (was_asked && (child->is_listing || is_fresh(*child))) continue;
-            child->ahead_s = now;
-            child->ahead_depth = depth;
-            next.push_back(child);
-        }
-    }
-
-    void ask_ahead(const NodePtr &node, const Who &who, int depth) {
-        if (core_.readers.waiting() > AHEAD_WAITING_MAX) return;
-        core_.readers.add([this, node, who, depth] {
-            if (list(node, who) || !depth) return;
-            std::vector<NodePtr> next;
-            {
-                std::lock_guard lock(core_.mutex);
-                collect(*node, Directory::FIRST_PLACE, AHEAD, depth - 1, next);
-            }
-            for (const NodePtr &each : next) ask_ahead(each, who, depth - 1);
-        });
-    }
-
-    // A listing as it is kept on disk.
-    std::string pack(const Node &node) {
-        Writer writer;
-        for (const auto &[place, entry] : node.directory->entries) {
-            if (!entry.node || !entry.node->asked_s) continue;
-            const Attr &attr = entry.node->attr;
-            writer.opaque(entry.name).opaque(entry.node->handle);
-            writer.fixed(std::string_view(reinterpret_cast<const char *>(&attr), sizeof attr));
-        }
-        return writer.bytes;
-    }
-
-    // Takes a directory from the disk while the server cannot be asked. Its age is unknown, so it is not trusted.
-    bool recall(const NodePtr &node) {
-        std::string packed = core_.store.listing(node->handle);
-        if (packed.empty()) return false;
-        std::lock_guard lock(core_.mutex);
-        node->directory = std::make_unique<Directory>();
-        Reader reader(packed);
-        while (reader.left()) {
-            std::string name(reader.opaque(Nfs::NAME_MAX_BYTES)), handle(reader.opaque(Nfs::HANDLE_MAX));
-            std::string_view bytes = reader.fixed(sizeof(Attr));
-            if (!reader.is_whole()) break;
-            Attr attr;
-            bytes.copy(reinterpret_cast<char *>(&attr), sizeof attr);
-            NodePtr child = core_.node_of(handle);
-            if (!child->asked_s) {
-                child->attr = attr;
-                child->asked_s = 1e-9;  // known, and older than any other answer
-            }
-            Entry &entry = node->directory->put(name, attr.fileid, child);
-            place(node, child, node->directory->places[entry.name]);
-        }
-        for (const auto &[name, child] : node->asked) node->directory->put(name, child->attr.fileid, child);
-        node->asked.clear();
+        listings_.show(parent, hidden, nullptr);
+        bool is_closed = !node->opens;
+        lock.unlock();
+        if (is_closed) remove_hidden(node, who);
         return true;
     }
 
     Core &core_;
+    Listings &listings_;
 };
 
 }  // namespace ctdbpy_cache

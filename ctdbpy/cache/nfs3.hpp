@@ -2,64 +2,9 @@
 // The procedures of NFS version 3 and of its mount protocol (RFC 1813). Each returns 0 or an errno.
 #pragma once
 
-#include <sys/stat.h>
-#include <sys/statvfs.h>
-#include <sys/sysmacros.h>
-
-#include <optional>
-
 #include "rpc.hpp"
 
 namespace ctdbpy_cache {
-
-struct Time {
-    uint32_t s = 0, ns = 0;
-    auto operator<=>(const Time &) const = default;
-};
-
-// What tells one content of a file from the next.
-struct Version {
-    uint64_t size = 0;
-    Time mtime, ctime;
-    bool operator==(const Version &) const = default;
-};
-
-struct Attr {
-    uint32_t type = 0, mode = 0, nlink = 0, uid = 0, gid = 0, major = 0, minor = 0;
-    uint64_t size = 0, used = 0, fileid = 0;
-    Time atime, mtime, ctime;
-
-    Version version() const { return {size, mtime, ctime}; }
-    bool is_directory() const { return type == 2; }
-    bool is_file() const { return type == 1; }
-    bool is_link() const { return type == 5; }
-};
-
-// How an object was before and after a call changed it.
-struct Change {
-    std::optional<Version> before;
-    std::optional<Attr> after;
-};
-
-// Attributes to set.
-struct Wish {
-    enum When : uint32_t { KEEP, NOW, GIVEN };
-    std::optional<uint32_t> mode = {}, uid = {}, gid = {};
-    std::optional<uint64_t> size = {};
-    When set_atime = KEEP, set_mtime = KEEP;
-    Time atime = {}, mtime = {};
-};
-
-struct Made {
-    std::string handle;
-    std::optional<Attr> attr;
-};
-
-struct Listed {
-    std::string name, handle;
-    uint64_t fileid = 0;
-    std::optional<Attr> attr;
-};
 
 // One answer: its call is kept as long as what refers to its bytes.
 struct Reply {
@@ -68,48 +13,49 @@ struct Reply {
     bool was_repeated() const { return call && call->was_repeated; }
 };
 
-enum class Patience {
-    FORGOING,  // there is an old answer: do not wait while the line is cut
-    NEEDED,    // the administrator has chosen whether to wait
-};
-
-class Nfs {
+class Nfs : public Source {
   public:
-    static constexpr size_t HANDLE_MAX = 64, NAME_MAX_BYTES = 255, PATH_MAX_BYTES = 4096;
     static constexpr uint32_t DIRECTORY_BYTES = 64 << 10;
 
-    // Bytes that fit into one round trip on a connection that was idle.
-    static constexpr uint32_t STRIPE = 12 << 10;
-
-    // The same for a file of this length, of which each connection gets a part.
+    // Each connection gets a part of a small file. After a lost packet, TCP sends only a few in each round trip.
     static size_t stripe_of(size_t length) { return std::max<size_t>(4096, (length / QUICK_LINKS + 4095) & ~4095ul); }
 
-    Nfs(const std::string &host, uint16_t port, double cut_after_s, bool fails_when_cut)
-        : transport(host, port, QUICK_LINKS, 8, cut_after_s), fails_when_cut_(fails_when_cut) {}
+    Nfs(const std::string &host, uint16_t port, uint16_t mount_port, const std::string &path, double cut_after_s,
+        bool fails_when_cut)
+        : transport_(host, port, QUICK_LINKS, 8, cut_after_s),
+          mount_([=] { return mount(host, mount_port, path, cut_after_s); }),
+          fails_when_cut_(fails_when_cut) {}
 
-    Transport transport;
+    Handle root() override { return mount_(); }
+    double cut_since_s() override { return transport_.cut_since_s(); }
+    void stop() override { transport_.stop(); }
 
-    int getattr(const Who &who, const std::string &handle, Attr &attr, Patience patience = Patience::NEEDED) {
+    Figures figures() override {
+        return {{"calls", double(transport_.calls())},
+                {"asked_again", double(transport_.asked_again())},
+                {"repeated_calls", double(transport_.repeated())}};
+    }
+
+    int getattr(const Who &who, const std::string &handle, Attr &attr,
+                Patience patience = Patience::NEEDED) override {
         Reply reply;
         int error = ask(1, who, Writer().opaque(handle), reply, 200, patience);
         if (!error) attr = read_attr(reply.reader);
         return end(reply, error);
     }
 
-    int setattr(const Who &who, const std::string &handle, const Wish &wish, Change &change) {
+    int setattr(const Who &who, const std::string &handle, const Wish &wish, Change &change) override {
         Writer arguments;
         arguments.opaque(handle);
         write_wish(arguments, wish);
-        CallPtr before = ask_before(who, handle);
         Reply reply;
         int error = ask(2, who, arguments.u32(0), reply, 200);
         change = read_change(reply.reader);
-        add_before(before, change);
         return end(reply, error);
     }
 
     int lookup(const Who &who, const std::string &directory, const std::string &name, Made &found,
-               Patience patience = Patience::NEEDED) {
+               Patience patience = Patience::NEEDED) override {
         Reply reply;
         int error = ask(3, who, Writer().opaque(directory).opaque(name), reply, 300, patience);
         if (!error) {
@@ -119,7 +65,7 @@ class Nfs {
         return end(reply, error);
     }
 
-    int readlink(const Who &who, const std::string &handle, std::string &target) {
+    int readlink(const Who &who, const std::string &handle, std::string &target) override {
         Reply reply;
         int error = ask(5, who, Writer().opaque(handle), reply, 300);
         read_optional_attr(reply.reader);
@@ -127,31 +73,37 @@ class Nfs {
         return end(reply, error);
     }
 
-    // Begins to read. `read` takes the call, and its answer.
-    CallPtr begin_read(const Who &who, const std::string &handle, uint64_t offset, uint32_t count) {
-        Writer arguments;
-        return begin(6, who, arguments.opaque(handle).u64(offset).u32(count), count);
-    }
-
-    // `bytes` stay valid as long as `reply`.
-    int read(const Who &who, const std::string &handle, uint64_t offset, uint32_t count, Reply &reply,
-             std::optional<Attr> &attr, std::string_view &bytes, bool &is_end, const CallPtr &begun = nullptr) {
-        int error = ask(6, who, Writer().opaque(handle).u64(offset).u32(count), reply, count, Patience::NEEDED, begun);
-        attr = read_optional_attr(reply.reader);
-        if (!error) {
+    int read(const Who &who, const std::string &handle, uint64_t offset, size_t count, bool in_stripes,
+             std::string &bytes, Attr &attr) override {
+        size_t stripe = in_stripes ? stripe_of(count) : std::min<size_t>(count, 1 << 20);
+        auto length_at = [&](size_t at) { return uint32_t(std::min(stripe - at % stripe, count - at)); };
+        auto arguments = [&](size_t at) { return Writer().opaque(handle).u64(offset + at).u32(length_at(at)); };
+        std::vector<CallPtr> begun;
+        for (size_t at = 0; at < count; at += stripe) begun.push_back(begin(6, who, arguments(at), length_at(at)));
+        bytes.clear();
+        bytes.reserve(count);
+        int error = 0;
+        for (bool is_end = false; !error && !is_end && bytes.size() < count;) {
+            Reply reply;
+            size_t at = bytes.size();
+            CallPtr call = at % stripe ? nullptr : begun[at / stripe];
+            if ((error = ask(6, who, arguments(at), reply, length_at(at), Patience::NEEDED, call))) break;
+            std::optional<Attr> now = read_optional_attr(reply.reader);
             reply.reader.u32();
             is_end = reply.reader.u32();
-            bytes = reply.reader.opaque(count);
+            bytes.append(reply.reader.opaque(length_at(at)));
+            is_end |= bytes.size() == at;
+            if ((error = end(reply, now ? 0 : getattr(who, handle, now.emplace())))) break;
+            if (at && now->version() != attr.version()) error = EAGAIN;
+            if (!at || attr.ctime <= now->ctime) attr = *now;
         }
-        return end(reply, error);
+        for (const CallPtr &call : begun) transport_.cancel(call);
+        return error;
     }
 
-    // Writes to the server's disk, not only to its memory. With `in_stripes`, as many connections take part as bring
-    // it there in the fewest round trips. Returns an error if not all could be written.
     int write(const Who &who, const std::string &handle, uint64_t offset, std::string_view bytes, bool in_stripes,
-              std::vector<Change> &changes) {
-        CallPtr before = ask_before(who, handle);
-        size_t stripe = in_stripes ? STRIPE : bytes.size();
+              std::vector<Change> &changes) override {
+        size_t stripe = in_stripes ? stripe_of(bytes.size()) : bytes.size();
         std::vector<std::pair<size_t, CallPtr>> begun;
         for (size_t at = 0; at < bytes.size(); at += stripe)
             begun.emplace_back(at, begin(7, who, write_arguments(handle, offset + at, bytes.substr(at, stripe)), 200));
@@ -161,8 +113,7 @@ class Nfs {
             while (!rest.empty()) {
                 Reply reply;
                 uint64_t place = offset + uint64_t(rest.data() - bytes.data());
-                int error = ask(7, who, call ? Writer() : write_arguments(handle, place, rest), reply, 200,
-                                Patience::NEEDED, call);
+                int error = ask(7, who, write_arguments(handle, place, rest), reply, 200, Patience::NEEDED, call);
                 changes.push_back(read_change(reply.reader));
                 size_t written = error ? 0 : std::min<size_t>(reply.reader.u32(), rest.size());
                 error = end(reply, error);
@@ -175,13 +126,11 @@ class Nfs {
                 call = nullptr;
             }
         }
-        for (Change &change : changes) add_before(before, change);
         return first_error;
     }
 
-    // `verifier` makes it an exclusive creation, which sets no attributes.
     int create(const Who &who, const std::string &directory, const std::string &name, const Wish &wish,
-               const std::optional<uint64_t> &verifier, Made &made, Change &change) {
+               const std::optional<uint64_t> &verifier, Made &made, Change &change) override {
         Writer arguments;
         arguments.opaque(directory).opaque(name).u32(verifier ? 2 : 0);
         if (verifier)
@@ -192,7 +141,7 @@ class Nfs {
     }
 
     int mkdir(const Who &who, const std::string &directory, const std::string &name, const Wish &wish, Made &made,
-              Change &change) {
+              Change &change) override {
         Writer arguments;
         arguments.opaque(directory).opaque(name);
         write_wish(arguments, wish);
@@ -200,7 +149,7 @@ class Nfs {
     }
 
     int symlink(const Who &who, const std::string &directory, const std::string &name, const std::string &target,
-                Made &made, Change &change) {
+                Made &made, Change &change) override {
         Writer arguments;
         arguments.opaque(directory).opaque(name);
         write_wish(arguments, Wish{.mode = 0777});
@@ -208,7 +157,7 @@ class Nfs {
     }
 
     int mknod(const Who &who, const std::string &directory, const std::string &name, mode_t mode, dev_t device,
-              const Wish &wish, Made &made, Change &change) {
+              const Wish &wish, Made &made, Change &change) override {
         bool is_device = S_ISCHR(mode) || S_ISBLK(mode);
         Writer arguments;
         arguments.opaque(directory).opaque(name);
@@ -219,7 +168,7 @@ class Nfs {
     }
 
     int remove(const Who &who, const std::string &directory, const std::string &name, bool is_directory,
-               Change &change) {
+               Change &change) override {
         Reply reply;
         int error = ask(is_directory ? 13 : 12, who, Writer().opaque(directory).opaque(name), reply, 200);
         change = read_change(reply.reader);
@@ -229,7 +178,7 @@ class Nfs {
     }
 
     int rename(const Who &who, const std::string &from, const std::string &name, const std::string &to,
-               const std::string &new_name, Change &from_change, Change &to_change, bool &was_repeated) {
+               const std::string &new_name, Change &from_change, Change &to_change, bool &was_repeated) override {
         Reply reply;
         int error = ask(14, who, Writer().opaque(from).opaque(name).opaque(to).opaque(new_name), reply, 300);
         from_change = read_change(reply.reader);
@@ -239,7 +188,7 @@ class Nfs {
     }
 
     int link(const Who &who, const std::string &handle, const std::string &directory, const std::string &name,
-             std::optional<Attr> &attr, Change &change, bool &was_repeated) {
+             std::optional<Attr> &attr, Change &change, bool &was_repeated) override {
         Reply reply;
         int error = ask(15, who, Writer().opaque(handle).opaque(directory).opaque(name), reply, 300);
         attr = read_optional_attr(reply.reader);
@@ -248,9 +197,8 @@ class Nfs {
         return end(reply, error);
     }
 
-    // The whole directory without "." and "..", and its attributes from the first answer.
     int list(const Who &who, const std::string &directory, std::vector<Listed> &listed, std::optional<Attr> &attr,
-             Patience patience) {
+             Patience patience) override {
         uint64_t cookie = 0;
         std::string verifier(8, '\0');
         while (true) {
@@ -280,10 +228,10 @@ class Nfs {
         }
     }
 
-    int statfs(const Who &who, const std::string &handle, struct statvfs &found) {
+    int statfs(const Who &who, const std::string &handle, struct statvfs &found, Patience patience) override {
         static constexpr uint64_t BLOCK = 4096;
         Reply reply;
-        int error = ask(18, who, Writer().opaque(handle), reply, 200);
+        int error = ask(18, who, Writer().opaque(handle), reply, 200, patience);
         read_optional_attr(reply.reader);
         if (!error) {
             found.f_bsize = found.f_frsize = BLOCK;
@@ -339,16 +287,19 @@ class Nfs {
 
     CallPtr begin(uint32_t procedure, const Who &who, const Writer &arguments, size_t weight) {
         Kind kind = kind_of(procedure, arguments.bytes.size() + (procedure == 6 ? weight : 0));
-        return transport.start(kind, PROGRAM, 3, procedure, who, arguments.bytes, weight);
+        return transport_.start(kind, PROGRAM, 3, procedure, who, arguments.bytes, weight, gives_up());
     }
+
+    bool gives_up() const { return fails_when_cut_ || sends_once; }
 
     // `begun`: the call, if it is under way already. Its arguments are needed again if the server says "later".
     int ask(uint32_t procedure, const Who &who, const Writer &arguments, Reply &reply, size_t weight,
             Patience patience = Patience::NEEDED, CallPtr begun = nullptr) {
         static constexpr uint32_t TRY_LATER = 10008;
         for (int pause_ms = 100;; pause_ms = std::min(2 * pause_ms, 2000)) {
+            if (patience == Patience::FORGOING && is_cut()) return EHOSTDOWN;
             reply.call = begun ? begun : begin(procedure, who, arguments, weight);
-            int error = transport.finish(reply.call, patience == Patience::FORGOING || fails_when_cut_);
+            int error = transport_.finish(reply.call, patience == Patience::FORGOING || gives_up());
             if (error) return error;
             reply.reader = Reader(reply.call->answer());
             uint32_t status = reply.reader.u32();
@@ -365,20 +316,6 @@ class Nfs {
         arguments.bytes.reserve(bytes.size() + 100);
         arguments.opaque(handle).u64(offset).u32(uint32_t(bytes.size())).u32(FILE_SYNC).opaque(bytes);
         return arguments;
-    }
-
-    // Some servers do not say how a file was before a change. They are asked on the way.
-    CallPtr ask_before(const Who &who, const std::string &handle) {
-        return tells_before_ ? nullptr : begin(1, who, Writer().opaque(handle), 200);
-    }
-
-    void add_before(const CallPtr &asked, Change &change) {
-        if (change.before) {
-            tells_before_ = true;
-        } else if (asked && transport.is_done(asked) && !asked->error) {
-            Reader reader(asked->answer());
-            if (reader.u32() == 0) change.before = read_attr(reader).version();
-        }
     }
 
     static int end(const Reply &reply, int error) { return error ? error : reply.reader.is_whole() ? 0 : EBADMSG; }
@@ -462,8 +399,9 @@ class Nfs {
         }
     }
 
+    Transport transport_;
+    const std::function<Handle()> mount_;
     const bool fails_when_cut_;
-    std::atomic<bool> tells_before_ = false;
 };
 
 }  // namespace ctdbpy_cache

@@ -30,22 +30,10 @@
 #include <thread>
 #include <vector>
 
+#include "source.hpp"
 #include "xdr.hpp"
 
 namespace ctdbpy_cache {
-
-// Seconds that also pass while the machine sleeps: what is cached grows old then, too.
-inline double now_s() {
-    timespec now;
-    clock_gettime(CLOCK_BOOTTIME, &now);
-    return double(now.tv_sec) + double(now.tv_nsec) * 1e-9;
-}
-
-// For whom a call is made: AUTH_SYS credentials.
-struct Who {
-    uint32_t uid = 0, gid = 0;
-    std::vector<uint32_t> groups;
-};
 
 enum class Kind {
     QUESTION,  // small, and changes nothing
@@ -64,6 +52,7 @@ struct Call {
     double began_s = 0, again_s = 0;
     int error = 0;
     bool is_done = false, was_sent = false, was_repeated = false, is_abandoned = false;
+    bool is_once = sends_once;
     std::condition_variable ended;
     std::shared_ptr<Call> second;  // the same question, on another connection
     std::weak_ptr<Call> first;
@@ -71,9 +60,6 @@ struct Call {
     std::string_view answer() const { return std::string_view(reply).substr(results); }
 };
 using CallPtr = std::shared_ptr<Call>;
-
-// Says whether the program for which this thread works was killed. A thread without a program leaves it empty.
-inline thread_local std::function<bool()> program_was_killed;
 
 class Transport {
   public:
@@ -119,7 +105,7 @@ class Transport {
 
     // `weight`: about how many bytes come back. It helps to spread calls over the connections.
     CallPtr start(Kind kind, uint32_t program, uint32_t version, uint32_t procedure, const Who &who,
-                  std::string_view arguments, size_t weight) {
+                  std::string_view arguments, size_t weight, bool gives_up_when_cut = false) {
         auto call = std::make_shared<Call>();
         std::lock_guard lock(mutex_);
         call->kind = kind;
@@ -127,6 +113,11 @@ class Transport {
         write_request(*call, program, version, procedure, who, arguments);
         call->weight = weight + arguments.size();
         call->began_s = now_s();
+        if (is_cut_ && gives_up_when_cut) {  // the server must not carry out later what is reported as failed now
+            call->is_done = true;
+            call->error = EHOSTDOWN;
+            return call;
+        }
         enqueue(call);
         calls_++;
         return call;
@@ -168,10 +159,10 @@ class Transport {
         return call->error;
     }
 
-    // Whether the answer is there already.
-    bool is_done(const CallPtr &call) {
+    // The caller does not need the answer any more.
+    void cancel(const CallPtr &call) {
         std::lock_guard lock(mutex_);
-        return call->is_done;
+        abandon(call);
     }
 
     bool is_cut() {
@@ -221,7 +212,13 @@ class Transport {
         head.bytes.reserve(arguments.size() + 200);
         size_t groups = std::min(who.groups.size(), GROUPS_MAX);
         head.u32(0).u32(call.xid).u32(0).u32(2).u32(program).u32(version).u32(procedure);
-        head.u32(1).u32(uint32_t(24 + 4 * groups)).u32(0).opaque("ctdb").u32(who.uid).u32(who.gid).u32(uint32_t(groups));
+        head.u32(1)
+            .u32(uint32_t(24 + 4 * groups))
+            .u32(0)
+            .opaque("ctdb")
+            .u32(who.uid)
+            .u32(who.gid)
+            .u32(uint32_t(groups));
         for (size_t i = 0; i < groups; i++) head.u32(who.groups[i]);
         head.u32(0).u32(0).fixed(arguments);
         uint32_t mark = htonl(uint32_t(head.bytes.size() - 4) | 0x80000000u);
@@ -377,6 +374,9 @@ class Transport {
             setsockopt(link.fd, level, option, &value, sizeof value);
         };
         set(IPPROTO_TCP, TCP_NODELAY, 1);
+        // The kernel must not go on sending after a close: an old write could arrive after a newer one.
+        linger at_once{1, 0};
+        setsockopt(link.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
         // An address that has moved to another node answers these with a reset.
         set(SOL_SOCKET, SO_KEEPALIVE, 1);
         set(IPPROTO_TCP, TCP_KEEPIDLE, 2);
@@ -425,6 +425,12 @@ class Transport {
         std::map<uint32_t, CallPtr> again;
         auto keep = [&](const CallPtr &call) {
             if (call->is_abandoned || call == link.probe) return;
+            if (call->is_once && call->kind == Kind::CHANGE) {
+                link.load -= call->weight;
+                call->is_done = true;
+                call->error = EHOSTDOWN;
+                return call->ended.notify_all();
+            }
             call->was_repeated = call->was_sent;
             repeated_ += call->was_sent;
             again[call->xid] = call;
@@ -436,6 +442,7 @@ class Transport {
         link.outgoing.clear();
         for (auto &[xid, call] : again) link.outgoing.push_back(call);
         link.retry_s = now_s() + link.pause_s;
+        link.is_wanted = true;
         link.pause_s = std::min(PAUSE_S_MAX, std::max(0.05, link.pause_s * 2));
     }
 
@@ -460,7 +467,8 @@ class Transport {
         if (!is_well) return fail(link);
         if (events & EPOLLIN) {  // perhaps a part of a long reply
             link.heard_s = heard_s_ = now_s();
-            is_cut_ = false;
+            if (std::exchange(is_cut_, false))
+                for (Link &each : links_) each.retry_s = 0;
         }
         if (events & EPOLLOUT) send_some(link);
     }
@@ -537,7 +545,8 @@ class Transport {
         if (call->is_abandoned) return;
         link.load -= call->weight;
         call->is_done = true;
-        if (call->kind == Kind::QUESTION && call->weight < 4096) usual_s_ += 0.1 * (now_s() - call->began_s - usual_s_);
+        if (call->kind == Kind::QUESTION && call->weight < 4096)
+            usual_s_ += 0.1 * (std::min(now_s() - call->began_s, 2 * usual_s_ + 0.01) - usual_s_);
         if (is_denied) {
             call->error = EACCES;
         } else {

@@ -5,15 +5,15 @@
 // may lack what was written last: each chunk has a checksum, and a chunk that does not match counts as absent.
 #pragma once
 
-#include <fcntl.h>
-#include <sqlite3.h>
 #include <sys/file.h>
 
+#include <array>
 #include <filesystem>
 #include <set>
 #include <unordered_map>
 
-#include "nfs3.hpp"
+#include "database.hpp"
+#include "source.hpp"
 
 namespace ctdbpy_cache {
 
@@ -75,13 +75,16 @@ struct DataFile {
     ~DataFile();
     size_t length(size_t chunk) const { return size_t(std::min<uint64_t>(CHUNK, version.size - chunk * CHUNK)); }
 
+    bool is_fetching() const { return std::ranges::count(states, COMING); }
+
     void resize(uint64_t size) {
         version.size = size;
         states.resize((size + CHUNK - 1) / CHUNK, ABSENT);
         sums.resize(states.size());
     }
 
-    // Takes a version that has the same bytes, or only another length. The new part of a file that has grown is unknown.
+    // Takes a version that has the same bytes, or only another length. The new part of a file that has grown is
+    // unknown.
     void become(const Version &next) {
         if (next.size != version.size) {
             uint64_t common = std::min(next.size, version.size);
@@ -96,9 +99,9 @@ struct DataFile {
         is_saved = false;
     }
 
-    // Reads a chunk. Returns false if not all of it is there.
-    bool read(size_t chunk, std::string &bytes) const {
-        bytes.resize(length(chunk));
+    // Reads a chunk of a file of this size. Returns false if not all of it is there.
+    bool read(size_t chunk, uint64_t size, std::string &bytes) const {
+        bytes.resize(std::min<uint64_t>(CHUNK, size - chunk * CHUNK));
         return pread(fd, bytes.data(), bytes.size(), off_t(chunk * CHUNK)) == ssize_t(bytes.size());
     }
 };
@@ -112,35 +115,33 @@ class Store {
         std::filesystem::create_directories(directory + "/data", error);
         lock_ = ::open((directory + "/lock").c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600);
         if (lock_ < 0) throw std::runtime_error("cannot use the cache '" + directory + "': " + strerror(errno));
-        if (flock(lock_, LOCK_EX | LOCK_NB)) {
+        // The process of a mount ends a moment after `umount` has returned.
+        for (int tries = 0; flock(lock_, LOCK_EX | LOCK_NB); tries++) {
+            usleep(50'000);
+            if (tries < 100) continue;
             close(lock_);
             throw std::runtime_error("cannot use the cache '" + directory +
                                      "': another mount uses it; give each mount a directory of its own");
         }
         if (!open_database()) {  // only a copy is lost: begin anew
-            sqlite3_close_v2(database_);
+            database_.close();
             std::filesystem::remove_all(directory + "/data", error);
             for (const char *end : {"", "-wal", "-shm"}) std::filesystem::remove(directory + "/index.db" + end, error);
             std::filesystem::create_directories(directory + "/data", error);
             if (!open_database()) {
-                std::string reason = sqlite3_errmsg(database_);
-                sqlite3_close_v2(database_);
+                std::string reason = database_.reason();
+                database_.close();
                 close(lock_);
                 throw std::runtime_error("cannot use the cache '" + directory + "': " + reason);
             }
         }
         for (int i = 0; i < 256; i++) std::filesystem::create_directory(folder(i), error);
-        for (Query query(*this, "SELECT id, bytes FROM files"); query.next();) {
-            sizes_[query.integer(0)] = uint64_t(query.integer(1));
-            used_ += uint64_t(query.integer(1));
-        }
-        remove_strays();
+        count_files();
     }
 
     ~Store() {
         tend();
-        for (auto &[sql, statement] : statements_) sqlite3_finalize(statement);
-        sqlite3_close_v2(database_);
+        database_.close();
         close(lock_);
     }
 
@@ -149,7 +150,7 @@ class Store {
         std::lock_guard lock(mutex_);
         DataPtr data(new DataFile{*this, 0, -1, handle, version, {}, {}, true});
         data->resize(version.size);
-        Query query(*this, "SELECT id, size, mtime, ctime, sums FROM files WHERE handle = ?");
+        Query query(database_, "SELECT id, size, mtime, ctime, sums FROM files WHERE handle = ?");
         if (query.bind(handle).next()) {
             int64_t id = query.integer(0);
             std::string sums = query.blob(4);
@@ -168,11 +169,12 @@ class Store {
             }
             drop(id);
         }
-        Query insert(*this, "INSERT INTO files (handle, size, mtime, ctime, used) VALUES (?, ?, ?, ?, ?)");
+        if (!take_free_space(0)) return nullptr;
+        Query insert(database_, "INSERT INTO files (handle, size, mtime, ctime, used) VALUES (?, ?, ?, ?, ?)");
         insert.bind(handle).bind(version.size).bind(packed(version.mtime)).bind(packed(version.ctime));
         insert.bind(uint64_t(time(nullptr))).next();
         if (!insert.is_well()) return nullptr;
-        data->id = sqlite3_last_insert_rowid(database_);
+        data->id = sqlite3_last_insert_rowid(database_.connection);
         data->fd = ::open(path(data->id).c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
         if (data->fd < 0) return nullptr;
         uses_[data->id]++;
@@ -184,15 +186,24 @@ class Store {
     void save(int64_t id, const Version &version, const std::vector<uint32_t> &sums) {
         std::lock_guard lock(mutex_);
         if (!sizes_.count(id)) return;  // another version has taken its place
-        Query query(*this, "UPDATE files SET size = ?, mtime = ?, ctime = ?, sums = ?, bytes = ? WHERE id = ?");
+        Query query(database_, "UPDATE files SET size = ?, mtime = ?, ctime = ?, sums = ?, bytes = ? WHERE id = ?");
         query.bind(version.size).bind(packed(version.mtime)).bind(packed(version.ctime));
         query.bind(std::string_view(reinterpret_cast<const char *>(sums.data()), sums.size() * 4));
         query.bind(sizes_[id]).bind(uint64_t(id)).next();
     }
 
+    // What is here of one version is also valid for the next one, which has the same length.
+    void relabel(const std::string &handle, const Version &old, const Version &next) {
+        std::lock_guard lock(mutex_);
+        Query query(database_, "UPDATE files SET mtime = ?, ctime = ? WHERE handle = ? AND mtime = ? AND ctime = ?");
+        query.bind(packed(next.mtime)).bind(packed(next.ctime)).bind(handle);
+        query.bind(packed(old.mtime)).bind(packed(old.ctime)).next();
+    }
+
     void forget(const std::string &handle) {
         std::lock_guard lock(mutex_);
-        Query query(*this, "SELECT id FROM files WHERE handle = ?");
+        Query(database_, "DELETE FROM directories WHERE handle = ?").bind(handle).next();
+        Query query(database_, "SELECT id FROM files WHERE handle = ?");
         if (query.bind(handle).next()) drop(query.integer(0));
     }
 
@@ -207,27 +218,63 @@ class Store {
         return true;
     }
 
+    void return_room(int64_t id, uint64_t bytes) {
+        std::lock_guard lock(mutex_);
+        auto found = sizes_.find(id);
+        if (found == sizes_.end()) return;
+        found->second -= bytes;
+        used_ -= bytes;
+    }
+
+    // Whether the disk can take so many bytes of the journal, perhaps after cached files have gone.
+    bool take_free_space(uint64_t bytes) {
+        std::lock_guard lock(mutex_);
+        if (!has_free(bytes)) evict(bytes);
+        if (!has_free(bytes)) return false;
+        free_ -= bytes;
+        return true;
+    }
+
+    // Protects a file from eviction. Each walk over the pinned paths has a new `round`.
+    void pin(const std::string &handle, uint64_t round) {
+        std::lock_guard lock(mutex_);
+        Query(database_, "INSERT OR REPLACE INTO pins VALUES (?, ?)").bind(handle).bind(round).next();
+    }
+
+    void unpin_others(uint64_t round) {
+        std::lock_guard lock(mutex_);
+        Query(database_, "DELETE FROM pins WHERE round != ?").bind(round).next();
+    }
+
     std::string fact(const std::string &name) {
         std::lock_guard lock(mutex_);
-        Query query(*this, "SELECT value FROM facts WHERE name = ?");
+        Query query(database_, "SELECT value FROM facts WHERE name = ?");
         return query.bind(name).next() ? query.blob(0) : std::string();
     }
 
-    void set_fact(const std::string &name, const std::string &value) {
+    bool set_fact(const std::string &name, const std::string &value) {
         std::lock_guard lock(mutex_);
-        Query(*this, "INSERT OR REPLACE INTO facts VALUES (?, ?)").bind(name).bind(value).next();
+        Query query(database_, "INSERT OR REPLACE INTO facts VALUES (?, ?)");
+        query.bind(name).bind(value).next();
+        return query.is_well();
     }
 
+    // Waits until the database as it is now would survive a power cut.
+    bool sync() { return !Descriptor(::open((directory_ + "/index.db-wal").c_str(), O_RDONLY | O_CLOEXEC)).sync(); }
+
     // What a directory held, for times without the server.
-    std::string listing(const std::string &handle) {
+    std::optional<std::string> listing(const std::string &handle) {
         std::lock_guard lock(mutex_);
-        Query query(*this, "SELECT listing FROM directories WHERE handle = ?");
-        return query.bind(handle).next() ? query.blob(0) : std::string();
+        Query query(database_, "SELECT listing FROM directories WHERE handle = ?");
+        return query.bind(handle).next() ? std::optional(query.blob(0)) : std::nullopt;
     }
 
     void set_listing(const std::string &handle, const std::string &listing) {
         std::lock_guard lock(mutex_);
-        Query(*this, "INSERT OR REPLACE INTO directories VALUES (?, ?)").bind(handle).bind(listing).next();
+        if (has_free(listing.size()))
+            Query(database_, "INSERT OR REPLACE INTO directories VALUES (?, ?)").bind(handle).bind(listing).next();
+        else
+            Query(database_, "DELETE FROM directories WHERE handle = ?").bind(handle).next();
     }
 
     // Called each second by one thread. Only this writes the database's log back, which waits for the disk.
@@ -235,16 +282,16 @@ class Store {
         {
             std::lock_guard lock(mutex_);
             for (int64_t id : touched_) {
-                Query query(*this, "UPDATE files SET used = ? WHERE id = ?");
+                Query query(database_, "UPDATE files SET used = ? WHERE id = ?");
                 query.bind(uint64_t(time(nullptr))).bind(uint64_t(id)).next();
             }
             touched_.clear();
             checked_s_ = 0;
-            if (!has_room(0)) evict(0);
+            for (int rounds = 0; rounds < 50 && !has_room(0); rounds++) evict(0);
         }
         struct stat log{};
         if (stat((directory_ + "/index.db-wal").c_str(), &log) == 0 && log.st_size > LOG_MAX)
-            sqlite3_wal_checkpoint_v2(database_, nullptr, SQLITE_CHECKPOINT_PASSIVE, nullptr, nullptr);
+            sqlite3_wal_checkpoint_v2(database_.connection, nullptr, SQLITE_CHECKPOINT_PASSIVE, nullptr, nullptr);
     }
 
     uint64_t used() const { return used_; }
@@ -258,41 +305,6 @@ class Store {
     friend struct DataFile;
     static constexpr off_t LOG_MAX = 8 << 20;
 
-    // A statement that is kept for its next use. It takes its parameters in their order.
-    class Query {
-      public:
-        Query(Store &store, const char *sql) {
-            sqlite3_stmt *&kept = store.statements_[sql];
-            if (!kept) sqlite3_prepare_v2(store.database_, sql, -1, &kept, nullptr);
-            statement_ = kept;
-        }
-        ~Query() {
-            if (!statement_) return;
-            sqlite3_reset(statement_);
-            sqlite3_clear_bindings(statement_);
-        }
-        Query(const Query &) = delete;
-        Query &bind(uint64_t value) {
-            if (statement_) sqlite3_bind_int64(statement_, ++bound_, int64_t(value));
-            return *this;
-        }
-        Query &bind(std::string_view value) {
-            if (statement_) sqlite3_bind_blob(statement_, ++bound_, value.data(), int(value.size()), SQLITE_TRANSIENT);
-            return *this;
-        }
-        bool next() { return statement_ && (status_ = sqlite3_step(statement_)) == SQLITE_ROW; }
-        bool is_well() const { return status_ == SQLITE_ROW || status_ == SQLITE_DONE; }
-        int64_t integer(int column) { return sqlite3_column_int64(statement_, column); }
-        std::string blob(int column) {
-            auto at = static_cast<const char *>(sqlite3_column_blob(statement_, column));
-            return at ? std::string(at, size_t(sqlite3_column_bytes(statement_, column))) : std::string();
-        }
-
-      private:
-        sqlite3_stmt *statement_;
-        int bound_ = 0, status_ = SQLITE_ERROR;
-    };
-
     static uint64_t packed(const Time &time) { return uint64_t(time.s) << 32 | time.ns; }
     std::string folder(int64_t id) const {
         static const char *digits = "0123456789abcdef";
@@ -303,25 +315,37 @@ class Store {
     bool open_database() {
         static const char *SETUP =
             "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 0;"
+            "PRAGMA journal_size_limit = 1000000;"
             "CREATE TABLE IF NOT EXISTS facts (name TEXT PRIMARY KEY, value BLOB) WITHOUT ROWID;"
             "CREATE TABLE IF NOT EXISTS files (id INTEGER PRIMARY KEY AUTOINCREMENT, handle BLOB UNIQUE, size INTEGER,"
             " mtime INTEGER, ctime INTEGER, sums BLOB, bytes INTEGER DEFAULT 0, used INTEGER);"
             "CREATE INDEX IF NOT EXISTS files_used ON files (used);"
+            "CREATE TABLE IF NOT EXISTS pins (handle BLOB PRIMARY KEY, round INTEGER) WITHOUT ROWID;"
             "CREATE TABLE IF NOT EXISTS directories (handle BLOB PRIMARY KEY, listing BLOB) WITHOUT ROWID;";
-        return sqlite3_open((directory_ + "/index.db").c_str(), &database_) == SQLITE_OK &&
-               sqlite3_exec(database_, SETUP, nullptr, nullptr, nullptr) == SQLITE_OK;
+        // The names in private directories are in it. SQLite gives its other files the same mode.
+        std::string path = directory_ + "/index.db";
+        fchmod(Descriptor(::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600)).fd, 0600);
+        return database_.open(path, SETUP);
     }
 
-    // Files that a crash has left without a row.
-    void remove_strays() {
+    // After a crash, files may be larger than their rows say, or have no row.
+    void count_files() {
+        for (Query query(database_, "SELECT id FROM files"); query.next();) sizes_[query.integer(0)] = 0;
         std::error_code error;
         for (int i = 0; i < 256; i++)
-            for (const auto &entry : std::filesystem::directory_iterator(folder(i), error))
-                if (!sizes_.count(strtoll(entry.path().filename().c_str(), nullptr, 10)))
+            for (const auto &entry : std::filesystem::directory_iterator(folder(i), error)) {
+                auto row = sizes_.find(strtoll(entry.path().filename().c_str(), nullptr, 10));
+                struct stat file{};
+                if (row == sizes_.end())
                     std::filesystem::remove(entry.path(), error);
+                else if (stat(entry.path().c_str(), &file) == 0)
+                    used_ += row->second = uint64_t(std::min<off_t>(file.st_size, file.st_blocks * 512));
+            }
     }
 
-    bool has_room(uint64_t bytes) {
+    bool has_room(uint64_t bytes) { return has_free(bytes) && used_ + bytes <= limit_; }
+
+    bool has_free(uint64_t bytes) {
         double now = now_s();
         if (now - checked_s_ > 0.5) {
             struct statvfs disk{};
@@ -330,15 +354,15 @@ class Store {
             keep_free_ = uint64_t(double(disk.f_blocks) * double(disk.f_frsize) * keep_free_percent_ / 100);
             checked_s_ = now;
         }
-        return used_ + bytes <= limit_ && free_ >= keep_free_ + bytes;
+        return free_ >= keep_free_ + bytes;
     }
 
-    // Removes what was not used for longest, and a little more than needed. Files in use stay.
+    // Removes what was not used for longest, and a little more than needed. Pinned files and files in use stay.
     void evict(uint64_t bytes) {
         uint64_t wanted = bytes + limit_ / 50, freed = 0;
         std::vector<int64_t> old;
-        for (Query query(*this, "SELECT id FROM files ORDER BY used LIMIT 1000"); query.next();)
-            old.push_back(query.integer(0));
+        const char *sql = "SELECT id FROM files WHERE handle NOT IN (SELECT handle FROM pins) ORDER BY used LIMIT 1000";
+        for (Query query(database_, sql); query.next();) old.push_back(query.integer(0));
         for (int64_t id : old) {
             if (freed >= wanted) break;
             if (uses_.count(id)) continue;
@@ -349,7 +373,7 @@ class Store {
     }
 
     void drop(int64_t id) {
-        Query(*this, "DELETE FROM files WHERE id = ?").bind(uint64_t(id)).next();
+        Query(database_, "DELETE FROM files WHERE id = ?").bind(uint64_t(id)).next();
         unlink(path(id).c_str());
         auto found = sizes_.find(id);
         if (found == sizes_.end()) return;
@@ -362,8 +386,7 @@ class Store {
     const double keep_free_percent_;
     std::recursive_mutex mutex_;  // a DataFile may end while it is held
     int lock_ = -1;
-    sqlite3 *database_ = nullptr;
-    std::unordered_map<std::string, sqlite3_stmt *> statements_;
+    Database database_;
     std::unordered_map<int64_t, uint64_t> sizes_;
     std::unordered_map<int64_t, int> uses_;
     std::set<int64_t> touched_;

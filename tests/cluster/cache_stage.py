@@ -5,12 +5,16 @@ from __future__ import annotations
 
 import contextlib
 import json
+import socket
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.cache.control import socket_of
 from ctdbpy.lab import HostProcess, Lab, wait_until
+from ctdbpy.lab.services import Cluster
 from tests.cluster.nfs_stage import ROOT, for_this_release
 
 SERVER: Final = "n0"
@@ -18,11 +22,13 @@ OFFICE: Final = "c0"
 LIMIT_S: Final = 60.0
 PLACE: Final = "/tmp/nas"
 SHARE: Final = "/cluster/share"
+ADDRESS: Final = "10.78.0.200"
+CACHE: Final = (sys.executable, "-m", "ctdbpy.cache")
 _ENVIRONMENT: Final = {"PYTHONPATH": str(ROOT)}
 #: Tests change files past the server, as other nodes of a cluster do. So it keeps nothing in its own memory.
 _CONFIGURATION: Final = """
 NFS_CORE_PARAM {
-    Protocols = 3; Enable_NLM = false; Enable_RQUOTA = false; NFS_Port = 2049; MNT_Port = 597;
+    Protocols = 3; Enable_RQUOTA = false; NFS_Port = 2049; MNT_Port = 597; NLM_Port = 599;
 }
 MDCACHE { Dir_Chunk = 0; }
 NFSv4 { RecoveryBackend = fs; RecoveryRoot = /var/lib/ctdb/ganesha; Graceless = true; }
@@ -42,9 +48,11 @@ class Stage:
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
         self.server: HostProcess | None = None
+        self.source = f"{lab.address(SERVER)}:{SHARE}"
+        self._pids: dict[tuple[str, str], int] = {}
 
-    def start_server(self) -> None:
-        etc = self.lab.path(SERVER, "/etc")
+    def start_server(self, host: str = SERVER) -> None:
+        etc = self.lab.path(host, "/etc")
         (etc / "ganesha").mkdir(exist_ok=True)
         (etc / "ganesha" / "ganesha.conf").write_text(for_this_release(_CONFIGURATION), encoding="ascii")
         # Ganesha finds file systems there. The machine's own file is a link to the kernel's table.
@@ -53,19 +61,20 @@ class Stage:
         self.share.mkdir(exist_ok=True)
         self.share.chmod(0o1777)
         self.lab.run(
-            SERVER,
+            host,
             ["mkdir", "-p", "/run/rpcbind", "/run/ganesha", "/var/lib/ctdb/ganesha"],
             timeout_s=LIMIT_S,
         )
-        if self.server is None:
-            self.lab.run(SERVER, ["rpcbind"], timeout_s=LIMIT_S)
-        log = self.lab.path(SERVER, "/var/log/ganesha.log")
+        if not self.lab.path(host, "/run/statd").exists():
+            helpers = "rpcbind && mkdir -p /run/statd/sm /run/statd/sm.bak && rpc.statd -L -P /run/statd"
+            self.lab.run(host, ["sh", "-c", helpers], timeout_s=LIMIT_S)
+        log = self.lab.path(host, "/var/log/ganesha.log")
         argv = ["ganesha.nfsd", "-F", "-L", "/var/log/ganesha.log", "-f", "/etc/ganesha/ganesha.conf"]
-        self.server = self.lab.spawn(SERVER, [*argv, "-p", "/run/ganesha/pid"], log)
+        self.server = self.lab.spawn(host, [*argv, "-p", "/run/ganesha/pid"], log)
         ask = ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/2049 && exec 3<>/dev/tcp/127.0.0.1/597"]
         wait_until(
             "the server listens",
-            lambda: self.lab.run(SERVER, ask, timeout_s=LIMIT_S, check=False).returncode == 0,
+            lambda: self.lab.run(host, ask, timeout_s=LIMIT_S, check=False).returncode == 0,
             timeout_s=LIMIT_S,
             pause_s=0.2,
         )
@@ -75,62 +84,137 @@ class Stage:
         """The exported directory, as this machine sees it."""
         return self.lab.path(SERVER, SHARE)
 
+    def sh(self, script: str, host: str = OFFICE) -> str:
+        """The output of a shell script that runs in the mounted directory."""
+        return self.lab.run(host, ["sh", "-ec", f"cd {PLACE}; {script}"], timeout_s=LIMIT_S).stdout
+
+    def tool(self, *words: str, host: str = OFFICE, check: bool = True) -> subprocess.CompletedProcess[str]:
+        """Run `ctdbpy-cache`."""
+        return self.lab.run(host, [*CACHE, *words], timeout_s=LIMIT_S, env=_ENVIRONMENT, check=check)
+
     def mount(
-        self, *options: str, cache: str = "/var/lib/ctdb/cache", place: str = PLACE, host: str = OFFICE
+        self,
+        *options: str,
+        cache: str = "/var/lib/ctdb/cache",
+        place: str = PLACE,
+        host: str = OFFICE,
+        source: str = "",
     ) -> None:
-        self.lab.run(host, ["mkdir", "-p", place], timeout_s=LIMIT_S)
-        argv = [sys.executable, "-m", "ctdbpy.cache", "mount", f"{self.lab.address(SERVER)}:{SHARE}", place]
-        self.lab.run(host, [*argv, "--cache", cache, *options], timeout_s=LIMIT_S, env=_ENVIRONMENT)
+        self.lab.path(host, place).mkdir(exist_ok=True)
+        self.tool("mount", source or self.source, place, "--cache", cache, *options, host=host)
+        self._pids[host, place] = self.status(place, host)["pid"]
 
     def unmount(self, place: str = PLACE, host: str = OFFICE) -> None:
         """Unmount, and wait until the process has ended."""
-        self.lab.run(host, ["umount", place], timeout_s=LIMIT_S)
-        gone = ["sh", "-c", "! pgrep -f 'ctdbpy.cache mount.* '$0' '", place]
-        wait_until(
-            "the cache has ended",
-            lambda: self.lab.run(host, gone, timeout_s=LIMIT_S, check=False).returncode == 0,
-            timeout_s=LIMIT_S,
-            pause_s=0.05,
-        )
+        self._end(f"umount {place}", place, host)
+
+    def kill(self, place: str = PLACE, host: str = OFFICE) -> None:
+        """SIGKILL the cache behind a mount."""
+        self._end("kill -KILL $0 || true", place, host)
+
+    def _end(self, command: str, place: str, host: str) -> None:
+        script = f"{command}; while test -e /proc/$0; do sleep 0.05; done"
+        self.lab.run(host, ["sh", "-ec", script, str(self._pids[host, place])], timeout_s=LIMIT_S)
 
     @contextlib.contextmanager
-    def mounted(self, *options: str, cache: str = "/var/lib/ctdb/cache") -> Iterator[None]:
+    def mounted(
+        self, *options: str, cache: str = "/var/lib/ctdb/cache", host: str = OFFICE, source: str = ""
+    ) -> Iterator[None]:
         """The mount, during a `with` block."""
-        self.mount(*options, cache=cache)
+        self.mount(*options, cache=cache, host=host, source=source)
         try:
             yield
         except BaseException:
-            self.lab.run(OFFICE, ["umount", "--lazy", PLACE], timeout_s=LIMIT_S, check=False)
-            self.kill()
+            self.kill(host=host)
+            self.lab.run(host, ["umount", "--lazy", PLACE], timeout_s=LIMIT_S, check=False)
             raise
-        self.unmount()
+        self.unmount(host=host)
 
-    def status(self, place: str = PLACE) -> dict[str, Any]:
-        argv = [sys.executable, "-m", "ctdbpy.cache", "status", place, "--json"]
-        said: dict[str, Any] = json.loads(
-            self.lab.run(OFFICE, argv, timeout_s=LIMIT_S, env=_ENVIRONMENT).stdout
-        )
+    def status(self, place: str = PLACE, host: str = OFFICE) -> dict[str, Any]:
+        """What `status --json` prints, without starting a program."""
+        with socket.socket(socket.AF_UNIX) as asking, asking.makefile("rb") as lines:
+            asking.settimeout(LIMIT_S)
+            with contextlib.chdir(self.lab.path(host, "/run/ctdbpy-cache")):  # the whole path may be too long
+                asking.connect(socket_of(place).name)
+            asking.shutdown(socket.SHUT_WR)
+            said: dict[str, Any] = json.loads(lines.readline())
         return said
 
-    def run(self, program: str, *arguments: str, timeout_s: float = LIMIT_S, place: str = PLACE) -> Any:
+    def wait_for(self, field: str, value: float, host: str = OFFICE) -> None:
+        """Wait until the status has this value."""
+        wait_until(
+            f"{field} is {value}",
+            lambda: self.status(host=host)[field] == value,
+            timeout_s=LIMIT_S,
+            pause_s=0.1,
+        )
+
+    def run(self, program: str, *arguments: str, timeout_s: float = LIMIT_S, host: str = OFFICE) -> Any:
         """Run a Python program in the mounted directory. Returns its output, read as JSON."""
-        said = self.lab.run(OFFICE, _program(program, arguments, place), timeout_s=timeout_s).stdout
+        said = self.lab.run(host, _program(program, arguments), timeout_s=timeout_s).stdout
         return json.loads(said) if said else None
 
-    def start(self, program: str, *arguments: str, place: str = PLACE) -> HostProcess:
+    def start(self, program: str, *arguments: str, host: str = OFFICE) -> HostProcess:
         """Start such a program. It appends its output to the office's `program.log`."""
-        return self.lab.spawn(OFFICE, _program(program, arguments, place), self.log)
+        return self.lab.spawn(host, _program(program, arguments), self.log)
 
     @property
     def log(self) -> Path:
         return self.lab.path(OFFICE, "/var/log/program.log")
 
-    def kill(self, place: str = PLACE) -> None:
-        """SIGKILL the cache behind a mount."""
-        self.lab.run(
-            OFFICE, ["pkill", "-KILL", "-f", f"ctdbpy.cache mount.* {place} "], timeout_s=LIMIT_S, check=False
-        )
+
+class ClusterStage(Stage):
+    """A cluster with one public address. Each node runs a server, a watcher and the API."""
+
+    #: The options of a mount that is told of changes.
+    TOLD: Final = ("--api", ADDRESS, "--credentials", "/etc/office.pem")
+
+    def __init__(self, lab: Lab) -> None:
+        super().__init__(lab)
+        self.source = f"{ADDRESS}:{SHARE}"
+        self.watchers: dict[str, HostProcess] = {}
+        self.cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{ADDRESS}/24"], priority=True)
+        self.cluster.configure()
+        for host in lab.nodes:
+            self.boot(host)
+        self.cluster.wait_healthy()
+        lab.run(SERVER, ["ctdbctl", "api", "grant", "office", "-o", "/tmp/pem"], timeout_s=LIMIT_S)
+        for host in lab.clients:
+            lab.path(host, "/etc/office.pem").write_text(lab.path(SERVER, "/tmp/pem").read_text())
+        self.head()
+
+    def boot(self, host: str) -> None:
+        self.start_server(host)
+        self.cluster.start(host)
+        self.watch(host)
+        self._spawn(host, "ctdbpy.api.server", "--listen", "0.0.0.0")
+
+    def watch(self, host: str) -> None:
+        self.watchers[host] = self._spawn(host, "ctdbpy.api.changes.watcher", SHARE)
+
+    def head(self) -> str:
+        """The node that has the address. Waits until one has."""
+        found: list[str] = []
+
+        def is_served() -> bool:
+            show = ["ip", "-o", "address", "show", "to", ADDRESS]
+            running = [host for host in self.lab.nodes if self.lab.power(host) == "on"]
+            found[:] = [host for host in running if self.lab.run(host, show, timeout_s=LIMIT_S).stdout]
+            return len(found) == 1
+
+        wait_until("one node has the address", is_served, timeout_s=LIMIT_S, pause_s=0.2)
+        return found[0]
+
+    def move_address(self) -> None:
+        old = self.head()
+        self.cluster.tool(old, "disable")
+        wait_until("the address has moved", lambda: self.head() != old, timeout_s=LIMIT_S, pause_s=0.2)
+        self.cluster.tool(old, "enable")
+
+    def _spawn(self, host: str, module: str, *arguments: str) -> HostProcess:
+        log = self.lab.path(host, f"/var/log/{module}.log")
+        return self.lab.spawn(host, [sys.executable, "-m", module, *arguments], log, env=_ENVIRONMENT)
 
 
-def _program(program: str, arguments: tuple[str, ...], place: str) -> list[str]:
-    return ["sh", "-c", f'cd {place} && exec "$@"', "sh", sys.executable, "-c", program, *arguments]
+def _program(program: str, arguments: tuple[str, ...]) -> list[str]:
+    return ["sh", "-c", f'cd {PLACE} && exec "$@"', "sh", sys.executable, "-c", program, *arguments]

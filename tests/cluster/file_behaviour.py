@@ -226,10 +226,12 @@ CASES = (
 
 
 def main() -> None:
-    """Run the cases in new directories of DIRECTORY."""
+    """Run the cases in new directories of DIRECTORY. Further arguments name the only cases to run."""
     os.umask(0o022)
     results = {}
     for case in CASES:
+        if sys.argv[2:] and case.__name__ not in sys.argv[2:]:
+            continue
         at = Path(sys.argv[1], case.__name__)
         at.mkdir()
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import sys
 import threading
@@ -79,20 +80,20 @@ LOOK = """
 import json, os
 print(json.dumps([open("changing").read(), os.path.exists("later")]))
 """
-#: As on a kernel's mount, a file that is removed at the server cannot be read on: ESTALE.
+#: As on a kernel's mount, a file that is removed at the server before it is fetched gives ESTALE.
 READ_ALWAYS = """
 import errno, sys, time
 end = time.monotonic() + float(sys.argv[1])
 turns = 0
 while time.monotonic() < end:
     for name in ("replaced", "rewritten"):
-        with open(name, "rb") as file:
-            try:
+        try:
+            with open(name, "rb") as file:
                 seen = file.read()
-            except OSError as error:
-                if error.errno != errno.ESTALE or name == "rewritten":
-                    raise
-                continue
+        except OSError as error:
+            if error.errno != errno.ESTALE or name == "rewritten":
+                raise
+            continue
         assert len(set(seen)) == 1, (name, turns, len(seen), set(seen))
         turns += 1
 print(turns)
@@ -126,6 +127,27 @@ def test_programs_see_what_they_would_see_on_a_kernels_mount(mounted: Stage) -> 
     argv = [sys.executable, BEHAVIOUR, f"{PLACE}/behaviour"]
     seen = json.loads(mounted.lab.run(OFFICE, argv, timeout_s=2 * LIMIT_S).stdout)
     assert seen == KERNEL_CLIENT
+
+
+@pytest.mark.parametrize(
+    "left_out", [("many_names", "removed_while_listed"), pytest.param((), marks=pytest.mark.long)]
+)
+@pytest.mark.parametrize("kind", ["write-back", "directory"])
+def test_programs_see_the_same_with_a_journal_and_with_a_directory_as_the_source(
+    stage: Stage, kind: str, left_out: tuple[str, ...]
+) -> None:
+    expected = {case: seen for case, seen in KERNEL_CLIENT.items() if case not in left_out}
+    shutil.rmtree(stage.share / kind, ignore_errors=True)
+    _behaviour_place(stage, kind)
+    options, source = (["--write-back"], "") if kind == "write-back" else ([], SHARE)
+    with stage.mounted(*options, cache=f"/var/lib/ctdb/{kind}", host=SERVER, source=source):
+        argv = [sys.executable, BEHAVIOUR, f"{PLACE}/{kind}", *expected]
+        assert json.loads(stage.lab.run(SERVER, argv, timeout_s=2 * LIMIT_S).stdout) == expected
+    assert (stage.share / kind / "appending" / "log").read_text() == APPENDED
+    assert (stage.share / kind / "mapped" / "file").read_bytes().find(b"hello") == 5000
+    owned = (stage.share / kind / "permissions" / "file").stat()
+    assert (owned.st_uid, owned.st_gid, owned.st_mode) == (1234, 2345, 0o100600)
+    assert not list((stage.share / kind).glob("*/.ctdbpy*"))
 
 
 @pytest.mark.long
@@ -236,6 +258,36 @@ def test_files_that_change_never_read_as_a_mixture(stage: Stage) -> None:
         finally:
             is_over.set()
             changing.join()
+
+
+#: Runs on the server, where it can change files past the cache between two reads.
+READ_IN_PARTS = """
+import errno, json, os, sys, time
+def rest(name, size, change):
+    real = os.path.join(sys.argv[1], name)
+    with open(real, "wb") as file:
+        file.write(b"a" * size)
+    with open(name, "rb", buffering=0) as reader:
+        seen = reader.read(100)
+        with open(real, change) as file:
+            file.write(b"b" * size)
+        assert open(name, "rb").read().endswith(b"b" * size)
+        try:
+            seen += reader.readall()
+            time.sleep(0.2)  # as `tail -f` does
+            seen += reader.readall()
+        except OSError as error:
+            return errno.errorcode[error.errno]
+    return [seen.count(b"a"), seen.count(b"b")]
+cases = ("small", 900_000, "r+b"), ("large", 9_000_000, "r+b"), ("log", 9_000_000, "ab")
+print(json.dumps([rest(*case) for case in cases]))
+"""
+
+
+def test_an_open_file_keeps_its_version_and_follows_only_what_is_appended(stage: Stage) -> None:
+    with stage.mounted("--max-age", "0", host=SERVER):
+        seen = stage.run(READ_IN_PARTS, SHARE, host=SERVER)
+    assert seen == [[900_000, 0], "ESTALE", [9_000_000, 9_000_000]]
 
 
 def _written(stage: Stage) -> int:

@@ -42,7 +42,7 @@ THIRD_PARTIES = {
     "grpc": {"api", "client"},
     "pyroute2": {"host"},
     "click": {"cli"},
-    "prometheus_client": {"api"},
+    "prometheus_client": {"api", "cache"},
 }
 
 _MODULE = re.compile(r"^\s*(?:from\s+([\w.]+)\s+c?import\s+\(?([\w, ]+)|c?import\s+([\w., ]+))", re.MULTILINE)

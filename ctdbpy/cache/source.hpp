@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: GPL-3.0-or-later
+// What the cache needs from the main site. `Nfs` and `Local` provide it.
+#pragma once
+
+#include <fcntl.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <sys/sysmacros.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+#include <cstring>
+#include <ctime>
+#include <functional>
+#include <map>
+#include <memory>
+#include <mutex>
+#include <optional>
+#include <stdexcept>
+#include <string>
+#include <utility>
+#include <vector>
+
+namespace ctdbpy_cache {
+
+// Seconds that also pass while the machine sleeps: what is cached grows old then, too.
+inline double now_s() {
+    timespec now;
+    clock_gettime(CLOCK_BOOTTIME, &now);
+    return double(now.tv_sec) + double(now.tv_nsec) * 1e-9;
+}
+
+// For whom a call is made: AUTH_SYS credentials.
+struct Who {
+    uint32_t uid = 0, gid = 0;
+    std::vector<uint32_t> groups;
+};
+
+// Says whether the program for which this thread works was killed. A thread without a program leaves it empty.
+inline thread_local std::function<bool()> program_was_killed;
+
+// Set by a thread that checks before it changes. After a broken connection its check is too old, so its calls end with
+// EHOSTDOWN and are not sent again.
+inline thread_local bool sends_once = false;
+
+// A file descriptor that is closed with its owner. If it could not be opened, `error` says why.
+struct Descriptor {
+    const int fd, error;
+    explicit Descriptor(int opened) : fd(opened), error(opened < 0 ? errno : 0) {}
+    Descriptor(const Descriptor &) = delete;
+    ~Descriptor() {
+        if (fd >= 0) close(fd);
+    }
+
+    // Reads fewer bytes only at the end of the file. Returns 0 or an errno, as `write` does.
+    int read(uint64_t offset, size_t count, std::string &bytes) const {
+        if (error) return error;
+        bytes.resize(count);
+        for (size_t have = 0; have < bytes.size();) {
+            ssize_t more = pread(fd, bytes.data() + have, count - have, off_t(offset + have));
+            if (more < 0) return errno;
+            if (!more) bytes.resize(have);
+            have += size_t(more);
+        }
+        return 0;
+    }
+
+    int write(uint64_t offset, std::string_view bytes) const {
+        for (size_t done = 0; !error && done < bytes.size();) {
+            ssize_t more = pwrite(fd, bytes.data() + done, bytes.size() - done, off_t(offset + done));
+            if (more < 0) return errno;
+            done += size_t(more);
+        }
+        return error;
+    }
+
+    int sync() const { return error ? error : fsync(fd) ? errno : 0; }
+};
+
+struct Time {
+    uint32_t s = 0, ns = 0;
+    auto operator<=>(const Time &) const = default;
+};
+
+inline Time time_now() {
+    timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    return {uint32_t(now.tv_sec), uint32_t(now.tv_nsec)};
+}
+
+// What tells one content of a file from the next.
+struct Version {
+    uint64_t size = 0;
+    Time mtime, ctime;
+    auto operator<=>(const Version &) const = default;
+    // A new name, link or owner changes only `ctime`.
+    bool has_content_of(const Version &other) const { return size == other.size && mtime == other.mtime; }
+};
+
+struct Attr {
+    uint32_t type = 0, mode = 0, nlink = 0, uid = 0, gid = 0, major = 0, minor = 0;
+    uint64_t size = 0, used = 0, fileid = 0;
+    Time atime, mtime, ctime;
+
+    Version version() const { return {size, mtime, ctime}; }
+    bool is_directory() const { return type == 2; }
+    bool is_file() const { return type == 1; }
+    bool is_link() const { return type == 5; }
+};
+
+// How an object was before and after a call changed it.
+struct Change {
+    std::optional<Version> before;
+    std::optional<Attr> after;
+};
+
+// Attributes to set.
+struct Wish {
+    enum When : uint32_t { KEEP, NOW, GIVEN };
+    std::optional<uint32_t> mode = {}, uid = {}, gid = {};
+    std::optional<uint64_t> size = {};
+    When set_atime = KEEP, set_mtime = KEEP;
+    Time atime = {}, mtime = {};
+};
+
+struct Made {
+    std::string handle;
+    std::optional<Attr> attr;
+};
+
+struct Listed {
+    std::string name, handle;
+    uint64_t fileid = 0;
+    std::optional<Attr> attr;
+};
+
+enum class Patience {
+    FORGOING,  // there is an old answer: do not wait while the line is cut
+    NEEDED,    // the administrator has chosen whether to wait
+};
+
+using Handle = std::string;
+using Figures = std::map<std::string, double>;
+
+// The calls have the meaning of NFSv3's procedures. Each returns 0 or an errno, and EHOSTDOWN for a cut line.
+class Source {
+  public:
+    static constexpr size_t HANDLE_MAX = 64, NAME_MAX_BYTES = 255, PATH_MAX_BYTES = 4096;
+
+    virtual ~Source() = default;
+
+    // The handle of the exported directory. Throws runtime_error.
+    virtual Handle root() = 0;
+    // Since when nothing is heard while the line is cut, else 0.
+    virtual double cut_since_s() { return 0; }
+    bool is_cut() { return cut_since_s() != 0; }
+    virtual Figures figures() = 0;
+    // Ends all calls that wait.
+    virtual void stop() {}
+    // The cache no longer knows this handle.
+    virtual void forget(const Handle &) {}
+
+    virtual int getattr(const Who &, const Handle &, Attr &, Patience = Patience::NEEDED) = 0;
+    virtual int setattr(const Who &, const Handle &, const Wish &, Change &) = 0;
+    virtual int lookup(const Who &, const Handle &, const std::string &name, Made &, Patience = Patience::NEEDED) = 0;
+    virtual int readlink(const Who &, const Handle &, std::string &target) = 0;
+    // Reads fewer bytes only at the end of the file. The attributes are from after the reading. Returns EAGAIN if the
+    // file changed between two parts. `in_stripes`: little else is under way, so many connections may take part.
+    virtual int read(const Who &, const Handle &, uint64_t offset, size_t count, bool in_stripes, std::string &,
+                     Attr &) = 0;
+    // Writes to the server's disk, not only to its memory. Returns an error if not all could be written.
+    virtual int write(const Who &, const Handle &, uint64_t offset, std::string_view, bool in_stripes,
+                      std::vector<Change> &) = 0;
+    // `verifier` makes it an exclusive creation, after which the caller sets the attributes.
+    virtual int create(const Who &, const Handle &, const std::string &name, const Wish &,
+                       const std::optional<uint64_t> &verifier, Made &, Change &) = 0;
+    virtual int mkdir(const Who &, const Handle &, const std::string &name, const Wish &, Made &, Change &) = 0;
+    virtual int symlink(const Who &, const Handle &, const std::string &name, const std::string &target, Made &,
+                        Change &) = 0;
+    virtual int mknod(const Who &, const Handle &, const std::string &name, mode_t, dev_t, const Wish &, Made &,
+                      Change &) = 0;
+    virtual int remove(const Who &, const Handle &, const std::string &name, bool is_directory, Change &) = 0;
+    virtual int rename(const Who &, const Handle &from, const std::string &name, const Handle &to,
+                       const std::string &new_name, Change &from_change, Change &to_change, bool &was_repeated) = 0;
+    virtual int link(const Who &, const Handle &, const Handle &directory, const std::string &name,
+                     std::optional<Attr> &, Change &, bool &was_repeated) = 0;
+    // The whole directory without "." and "..", and its attributes from the beginning.
+    virtual int list(const Who &, const Handle &, std::vector<Listed> &, std::optional<Attr> &, Patience) = 0;
+    virtual int statfs(const Who &, const Handle &, struct statvfs &, Patience) = 0;
+};
+
+}  // namespace ctdbpy_cache
