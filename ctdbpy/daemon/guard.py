@@ -23,6 +23,7 @@ from ctdbpy.core.state import NOBODY
 from ctdbpy.daemon.helper_process import HelperProcess, Restarts
 from ctdbpy.daemon.poller import Poller
 from ctdbpy.host.children import Children
+from ctdbpy.host.watchdog import disarm
 from ctdbpy.net import orders
 from ctdbpy.net.notices import decode
 from ctdbpy.net.orders import Carried, Hello, Words
@@ -34,6 +35,8 @@ log = logging.getLogger("ctdbpy.daemon")
 LOOK_S: Final = 0.05
 #: The guard notes the time ten times a second. If it has not done so for this many seconds, it hangs.
 HANGS_S: Final = 5
+#: The first guard has this long to start: a host that boots may be slow to read Python from its disk.
+STARTS_S: Final = 60
 #: Where the guard notes that time, on the page that it shares with the daemon.
 _LOOKED: Final = struct.Struct("<16xq")
 #: Lower limits for the tunables. Below them, ordinary network delays would look like failed nodes.
@@ -282,9 +285,13 @@ class Guard:
         (looked_us,) = _LOOKED.unpack_from(self._page)
         self._still_s = self._still_s + 1 if looked_us == self._looked_us else 0
         self._looked_us = looked_us
-        if self._still_s >= HANGS_S and self._process is not None:
+        if not looked_us and self._watchdog_fd >= 0:
+            # No guard has run yet, so this node has never had a lease, and must not be reset.
+            disarm(self._watchdog_fd)
+        limit_s = HANGS_S if looked_us else STARTS_S
+        if self._still_s >= limit_s and self._process is not None:
             self._still_s = 0
-            self._ended(f"it has hung for {HANGS_S} s")
+            self._ended(f"it has hung for {limit_s} s")
 
     def _close(self, *, kill: bool = False) -> None:
         if self._process is not None:

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.long, pytest.mark.root, pytest.mark.timeout(900)]
 
 #: A guest without hardware support is slow, and so is a machine that runs other tests.
 LIMIT_S = 300.0
-WATCHDOG_S = 10
+WATCHDOG_S = 20
 ADDRESS = "10.78.0.150"
 _ROOT = str(Path(__file__).resolve().parents[2])
 _SETTINGS = """\
@@ -42,7 +42,7 @@ def test_a_machine_whose_daemon_hangs_is_reset_before_the_others_go_on(lab: Lab)
     cluster.configure()
     # The fence command always fails, so that only the watchdog can help.
     nodes = [*(lab.address(host) for host in lab.nodes[:2]), ADDRESS]
-    lines = ["quorum: majority", "tunables: {HeartbeatLimit: 40, StallLimit: 6000}", "nodes:"]
+    lines = ["quorum: majority", "tunables: {HeartbeatLimit: 80, StallLimit: 15000}", "nodes:"]
     for number, address in enumerate(nodes):
         lines.append(f"  - number: {number}\n    address: {address}\n    fence: [command: /bin/false]")
     own = f"    settings: {{cluster: {{watchdog: /dev/watchdog, watchdog timeout: {WATCHDOG_S}}}}}"
@@ -54,17 +54,36 @@ def test_a_machine_whose_daemon_hangs_is_reset_before_the_others_go_on(lab: Lab)
     for host in lab.nodes[:2]:
         cluster.start(host)
     guest = Guest(lab, "n2", ADDRESS)
+    begins: dict[str, int] = {}
+
+    def forget() -> None:
+        begins.update({host: len(cluster.log(host).read_text()) for host in lab.nodes[:2]})
+
+    def said(text: str) -> bool:
+        return any(text in cluster.log(host).read_text()[begin:] for host, begin in begins.items())
+
+    def watchdog(name: str) -> str:
+        return guest.run(f"cat /sys/class/watchdog/watchdog0/{name}", timeout_s=LIMIT_S)
+
+    def join() -> None:
+        forget()
+        # The lock makes a daemon wait for the end of the one before.
+        daemon = f"flock -o /run/daemon {sys.executable} -m ctdbpy.daemon -i"
+        guest.start(f"cd / && PYTHONPATH={_ROOT} {daemon} &>/dev/console", "daemon")
+        wait_until(
+            "all take part", lambda: said("lmasters [0, 1, 2]") or not guest.is_running, timeout_s=LIMIT_S
+        )
+        assert guest.is_running, "a host that starts is not reset"
+
     try:
-        guest.run("test -c /dev/watchdog", timeout_s=LIMIT_S)
-        guest.start(f"cd / && PYTHONPATH={_ROOT} exec {sys.executable} -m ctdbpy.daemon -i", "daemon")
-
-        def said(text: str) -> bool:
-            return any(text in cluster.log(host).read_text() for host in lab.nodes[:2])
-
-        wait_until("all three take part", lambda: said("lmasters [0, 1, 2]"), timeout_s=LIMIT_S)
-        told = guest.run("cat /tmp/daemon", timeout_s=LIMIT_S)
-        assert f"resets this host after {WATCHDOG_S} s" in told, told
-        assert guest.is_running
+        join()
+        # A daemon that ends stops the watchdog, and one that serves has it fed.
+        guest.run("kill $(cat /run/ctdb/ctdbd.pid)", timeout_s=LIMIT_S)
+        wait_until("the watchdog is stopped", lambda: watchdog("state") == "inactive", timeout_s=LIMIT_S)
+        join()
+        assert (watchdog("state"), watchdog("timeout")) == ("active", str(WATCHDOG_S))
+        guest.run(f"sleep {WATCHDOG_S + 5}", timeout_s=LIMIT_S)
+        forget()
         # The daemon alone hangs. Its guard goes on, and stops feeding the watchdog.
         guest.run("kill -STOP $(cat /run/ctdb/ctdbd.pid)", timeout_s=LIMIT_S)
         wait_until("the watchdog resets it", lambda: not guest.is_running, timeout_s=LIMIT_S)
