@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.cli.config_network import firewall_problems, interface_of
-from ctdbpy.cli.o2cb_disks import Wait, shared_disks, waits
 from ctdbpy.client.configurations import Finding, error, warning
 from ctdbpy.config import o2cb
 from ctdbpy.config.addresses import host_has
@@ -18,6 +17,7 @@ from ctdbpy.config.mounts import mounts_of
 from ctdbpy.config.nodes import NodeAddress
 from ctdbpy.config.o2cb import StackCluster
 from ctdbpy.errors import ConfigError, HostError
+from ctdbpy.qualify.deeds.multipath import Wait, shared_disks, waits
 
 _KERNEL: Final = Path("/proc/sys/kernel")
 _FSTAB: Final = Path("/etc/fstab")

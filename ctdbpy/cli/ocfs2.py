@@ -16,7 +16,6 @@ import click
 
 from ctdbpy.cli.commands import group
 from ctdbpy.cli.o2cb_advice import devices, link_note, own_node, panic_notes, port_notes, threshold_notes
-from ctdbpy.cli.o2cb_disks import shared_disks
 from ctdbpy.cli.o2cb_questions import Parse, ask_all, parse_boot, parse_cluster, parse_number, parse_stack
 from ctdbpy.cli.session import Session
 from ctdbpy.cli.tables import table_text
@@ -31,6 +30,7 @@ from ctdbpy.errors import ClientError, ConfigError, HostError
 from ctdbpy.host import o2cb as kernel
 from ctdbpy.host.ocfs2_heartbeats import Life, Pulse, active_regions, region_on, watch
 from ctdbpy.host.whole_files import replace_file
+from ctdbpy.qualify.deeds.multipath import shared_disks
 
 _HOSTS: Final = Path("/etc/hosts")
 _MODE: Final = 0o644

@@ -42,7 +42,7 @@ def file_name(report: Report) -> str:
 def newest(path: str | None = None) -> Report:
     """The last report, or the last one about this path. Raises ClientError."""
     for report in reports():
-        if path is None or report.path == path:
+        if path is None or Path(report.path) == Path(path):
             return report
     what = f" of '{path}'" if path else ""
     raise ClientError(f"cannot show a report{what}: this node has none; run 'ctdbctl qualify PATH'")
@@ -51,7 +51,7 @@ def newest(path: str | None = None) -> Report:
 def before(report: Report) -> Report:
     """The report before this one about the same path. Raises ClientError."""
     for each in reports():
-        if each.path == report.path and each.tested_at < report.tested_at:
+        if Path(each.path) == Path(report.path) and each.tested_at < report.tested_at:
             return each
     raise ClientError(f"cannot compare: this node has no earlier report about '{report.path}'")
 

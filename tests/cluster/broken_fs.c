@@ -214,6 +214,7 @@ static int fs_release(const char *path, struct fuse_file_info *fi)
 static int fs_fsync(const char *path, int is_datasync, struct fuse_file_info *fi)
 {
     (void)path, (void)is_datasync;
+    if (makes("nodes.disk")) usleep(80000);
     return result(fsync(opened(fi)->fd));
 }
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import sys
 from collections.abc import Iterator
@@ -43,15 +44,17 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         for host in built.nodes:
             built.path(host, "/etc/ctdb").mkdir(exist_ok=True)
             built.path(host, "/etc/ctdb/nodes").write_text(nodes)
-        mount_broken(built, ["none", "full", *MISTAKES], tmp_path_factory.mktemp("broken"))
+        mount_broken(built, ["none", "full", "nodes.disk", *MISTAKES], tmp_path_factory.mktemp("broken"))
         yield built
 
 
-def start(lab: Lab) -> Crew:
+def start(lab: Lab, *wrapper: str) -> Crew:
+    """Workers on all nodes. That of the last node is started by the command `wrapper`."""
     crew = Crew()
     lines = {}
     for pnn, host in enumerate(lab.nodes):
         argv = [sys.executable, "-m", "ctdbpy.lab", "sh", "--name", lab.name, host]
+        argv += wrapper if host == lab.nodes[-1] else ()
         lines[pnn] = (lab.address(host, "private"), [*argv, "ctdbctl", "qualify", "--worker"])
     assert crew.start(lines) == {}
     return crew
@@ -158,6 +161,37 @@ def test_faults_of_the_network_are_named(lab: Lab, crew: Crew) -> None:
     taken = one(look(crew, "/cluster", "network.addresses"))
     shell(lab, "n2", "ip address del 10.77.0.1/32 dev priv0")
     assert "another machine answers for 10.77.0.1" in taken.text
+
+
+@pytest.mark.long
+def test_a_slow_cable_and_a_node_that_does_not_learn_a_moved_address_are_named(lab: Lab, crew: Crew) -> None:
+    with_limit = """
+nft add table inet slow
+nft 'add chain inet slow arriving { type filter hook input priority 0; }'
+nft add rule inet slow arriving ip saddr 10.77.0.1 limit rate over 1 mbytes/second drop
+ip neighbour replace 10.78.0.251 lladdr 02:00:00:00:00:01 dev pub0 nud permanent
+"""
+    shell(lab, "n1", with_limit)
+    try:
+        found = not_passed(look(crew, "/cluster", "network.speed", "network.moves", spare="10.78.0.251/24"))
+    finally:
+        shell(lab, "n1", "nft delete table inet slow; ip neighbour del 10.78.0.251 dev pub0")
+    assert re.fullmatch(r"node 0 sends only .* MB/s to node 1", found["network.speed"])
+    assert "after it has moved to node 0" in found["network.moves"]
+
+
+@pytest.mark.long
+def test_a_slow_disk_a_wrong_clock_and_low_limits_of_a_node_are_named(lab: Lab) -> None:
+    shell(lab, "n2", f"mount --bind {PLACE}/nodes.disk /var/lib/ctdb")
+    crew = start(lab, "prlimit", "--sigpending=100", "faketime", "--exclude-monotonic", "-f", "+100")
+    try:
+        found = not_passed(look(crew, "/cluster", "nodes.disk", "nodes.clocks", "nodes.limits"))
+    finally:
+        crew.close()
+        shell(lab, "n2", "umount /var/lib/ctdb")
+    assert "a sync of node 2 takes" in found["nodes.disk"]
+    assert re.search(r"differ by (99|100)\.", found["nodes.clocks"])
+    assert "only 100 signals may wait" in found["nodes.limits"]
 
 
 def test_locks_of_a_node_that_is_cut_off_are_watched(lab: Lab) -> None:

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.services import Samba
+from ctdbpy.lab.services import Cluster, Samba
 from ctdbpy.qualify.report import Outcome, Report, Verdict
 from ctdbpy.qualify.run import PREFIX, Options, run
 from ctdbpy.qualify.stage import QUICK
@@ -38,9 +39,18 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 #: A quick run on three nodes takes no longer than this.
 QUICK_S = 60.0
+FULL_S = 900.0
 #: FUSE has no leases and no notification between its clients.
 FUSE_LACKS = {"hints.leases", "hints.notify"}
 _SUITES = ("smb2.lock", "smb2.oplock")
+#: These suites connect to one address. Each connection to this one goes to the next node, so that the two
+#: clients of a test meet through the cluster.
+_ANY_NODE = "10.78.0.240"
+_IN_TURN = """
+nft add table ip turns
+nft 'add chain ip turns out {{ type nat hook output priority -100; }}'
+nft 'add rule ip turns out ip daddr {address} tcp dport 445 dnat to numgen inc mod 3 map {{ {targets} }}'
+"""
 
 
 def look(lab: Lab, path: str = PLACE, **options: object) -> Report:
@@ -55,7 +65,7 @@ def look(lab: Lab, path: str = PLACE, **options: object) -> Report:
 def names(report: Report, outcome: Outcome) -> set[str]:
     """The tests with this outcome, without those of nodes and network."""
     found = {each.name: each.text for each in report.of(outcome)}
-    print(outcome, found)
+    print(f"after {report.seconds} s:", outcome, found)
     return {name for name in found if not name.startswith(("nodes.", "network."))}
 
 
@@ -94,13 +104,42 @@ def test_glusterfs_is_refused_until_it_is_coherent() -> None:
         assert report.seconds < QUICK_S
 
 
-def test_moosefs_passes_and_frees_the_locks_of_a_lost_node() -> None:
+def test_moosefs_passes() -> None:
     with Lab(nodes=3, clients=0) as lab:
         start_moosefs(lab)
         report = look(lab, cut_off=2)
         assert names(report, Outcome.FAILED) == set()
         assert names(report, Outcome.LIMITED) <= {"data.mapped", "locks.silent", *FUSE_LACKS}
         assert report.verdict is Verdict.QUALIFIED
+
+
+def test_a_full_run_before_the_first_start_and_a_gentle_one_beside_the_daemons(tmp_path: Path) -> None:
+    with Lab(nodes=3, clients=0) as lab:
+
+        def ctdbctl(host: str, words: str) -> str:
+            done = lab.run(host, ["ctdbctl", *words.split()], timeout_s=FULL_S, check=False)
+            print(done.stdout, done.stderr)
+            assert done.returncode == 0
+            return done.stdout
+
+        allow_logins(lab, tmp_path)
+        start_moosefs(lab)
+        cluster = Cluster(lab, "ctdbpy", tunables={"HeartbeatLimit": 15})
+        cluster.configure()
+        assert "qualified (full test of 3 nodes" in ctdbctl("n0", f"qualify {PLACE} --full --html /tmp/page")
+        assert "jitter, ms" in lab.path("n0", "/tmp/page").read_text()
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+        begins = {host: len(cluster.log(host).read_text()) for host in lab.nodes}
+        # A shell completes the name of a directory with a slash.
+        compared = ctdbctl("n1", f"qualify {PLACE}/ --gentle --compare")
+        assert "(full test" in compared and "(gentle test" in compared
+        for host, begin in begins.items():
+            assert "suspended" not in cluster.log(host).read_text()[begin:]
+        status = ctdbctl("n2", "status")
+        assert "was qualified on" in status and "since then" not in status
+        assert shell(lab, "n2", f"ls -A {PLACE}") == ""
 
 
 def test_samba_with_the_advice_gives_the_verdicts_of_a_local_file_system() -> None:
@@ -116,25 +155,25 @@ def test_samba_with_the_advice_gives_the_verdicts_of_a_local_file_system() -> No
         assert advice["fileid:algorithm"]
         stand.samba = Samba(lab, options=advice)
         stand.serve()
-        places = {"local": "/cluster/local", **{f"on-{node}": f"/cluster/share/{node}" for node in lab.nodes}}
-        for name, path in places.items():
+        for name, path in {"local": "/cluster/local", "tested": "/cluster/share/tested"}.items():
             shell(lab, "n0", f"mkdir -p -m 1777 {path}; net conf addshare {name} {path} writeable=y")
+        targets = ", ".join(f"{number} : {lab.address(node)}" for number, node in enumerate(lab.nodes))
+        shell(lab, "c0", _IN_TURN.format(address=_ANY_NODE, targets=targets))
         for suite in _SUITES:
-            # Most of a suite is waiting for time limits, so the nodes can be tested at the same time.
+            # Most of a suite is waiting for time limits, so both can run at the same time.
             with ThreadPoolExecutor() as pool:
-                local = pool.submit(_verdicts, lab, "n0", "local", suite)
-                found = {node: pool.submit(_verdicts, lab, node, f"on-{node}", suite) for node in lab.nodes}
-            assert len(local.result()) >= 20
-            assert {node: each.result() for node, each in found.items()} == dict.fromkeys(
-                lab.nodes, local.result()
-            )
+                local = pool.submit(_verdicts, lab, lab.address("n0"), "local", suite)
+                tested = pool.submit(_verdicts, lab, _ANY_NODE, "tested", suite)
+            print(suite, Counter(local.result().values()), Counter(tested.result().values()))
+            assert Counter(local.result().values())["success"] >= 20
+            assert tested.result() == local.result()
     finally:
         stand.end()
 
 
-def _verdicts(lab: Lab, node: str, share: str, suite: str) -> dict[str, str]:
-    argv = ["smbtorture", f"//{node}-pub/{share}", "-U", LOGIN, suite]
-    said = lab.run("c0", argv, timeout_s=300, check=False).stdout
+def _verdicts(lab: Lab, address: str, share: str, suite: str) -> dict[str, str]:
+    argv = ["smbtorture", f"//{address}/{share}", "-U", LOGIN, suite]
+    said = lab.run("c0", argv, timeout_s=600, check=False).stdout
     return {
         test: verdict
         for verdict, test in re.findall(r"^(success|failure|error|skip): (\S+)", said, re.MULTILINE)

@@ -4,7 +4,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from statistics import median
+from itertools import pairwise
+from statistics import fmean, median
 from typing import Any, Final
 
 from ctdbpy.qualify.crew import Hand
@@ -86,6 +87,12 @@ def judge_links(
             "median round trip, ms": {
                 f"{a}-{b}": round(median(each), 3) for (a, b), each in trips.items() if each
             },
+            # The mean difference between one round trip and the next.
+            "jitter, ms": {
+                f"{a}-{b}": round(fmean(abs(after - before) for before, after in pairwise(each)), 3)
+                for (a, b), each in trips.items()
+                if len(each) > 1
+            },
             "lost, %": {
                 f"{a}-{b}": round(100 * (1 - heard[a, b] / max(1, each["sent"])), 2)
                 for (a, b), each in probes.items()
@@ -106,7 +113,12 @@ def judge_links(
             found=found,
         )
     slowest = max(found.pairs["median round trip, ms"].values())
-    return Found(f"round trips of {slowest:.2f} ms, none lost", {}, found.samples, found.pairs)
+    jitter = max(found.pairs["jitter, ms"].values(), default=0.0)
+    most = max(found.pairs["lost, %"].values())
+    losses = f"up to {most:g} % lost" if most > 0 else "none lost"
+    return Found(
+        f"round trips of {slowest:.2f} ms, jitter {jitter:.2f} ms, {losses}", {}, found.samples, found.pairs
+    )
 
 
 def sizes(stage: Stage) -> Found:

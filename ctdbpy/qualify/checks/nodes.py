@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any, Final
 
+from ctdbpy.config import o2cb
 from ctdbpy.qualify.crew import Clock, clock_of
 from ctdbpy.qualify.stage import Failed, Found, NotTested, Stage, Test
 
@@ -49,17 +50,22 @@ def disk(stage: Stage) -> Found:
 
 
 def timeouts(stage: Stage) -> Found:
-    """The time limits of disks below the file system, against that of its heartbeat."""
-    if not any(facts["disks"] for facts in stage.facts.values()):
+    """The time limits of disks, against those of the file system's heartbeat and of the disk heartbeat."""
+    disks = [
+        disk for facts in stage.facts.values() for disk in (*facts["disks"], *facts.get("fence_disks", ()))
+    ]
+    if not disks:
         raise NotTested("the file system uses no disks of these nodes", counts=False)
-    problems = [text for pnn, facts in stage.facts.items() for text in _late_disks(pnn, facts)]
+    problems = {
+        text: setting for pnn, facts in stage.facts.items() for text, setting in _late_disks(pnn, facts)
+    }
     if problems:
         raise Failed(
             "; ".join(problems),
             repair="shorten the recovery time of iSCSI (node.session.timeo.replacement_timeout) and of "
-            "multipath, or raise O2CB_HEARTBEAT_THRESHOLD",
+            f"multipath (no_path_retry), or raise {' and '.join(sorted(set(problems.values())))}",
         )
-    longest_s = max(_wait_of(disk) for facts in stage.facts.values() for disk in facts["disks"])
+    longest_s = max(map(_wait_of, disks))
     if not longest_s:
         raise NotTested("the kernel shows no time limits of these disks", counts=False)
     return Found(f"a lost path is reported after {longest_s:g} s at most")
@@ -67,17 +73,24 @@ def timeouts(stage: Stage) -> Found:
 
 def _wait_of(disk: Mapping[str, Any]) -> float:
     recovery_s = disk.get("recovery_s", 0.0)
-    return float("inf") if recovery_s < 0 else float(disk.get("timeout_s", 0.0) + recovery_s)
+    if recovery_s < 0:
+        return float("inf")
+    return float(disk.get("timeout_s", 0.0) + recovery_s + disk.get("queue_s", 0.0))
 
 
-def _late_disks(pnn: int, facts: Facts) -> Iterator[str]:
-    limit_s = facts["heartbeat_limit_s"]
-    for disk in facts["disks"]:
-        if limit_s is not None and _wait_of(disk) >= limit_s:
-            yield (
-                f"node {pnn}: disk {disk['disk']} may take {_wait_of(disk):g} s to report a lost path, and "
-                f"the node resets itself after {limit_s:g} s"
-            )
+def _late_disks(pnn: int, facts: Facts) -> Iterator[tuple[str, str]]:
+    """For each disk that may be silent for too long: what happens then, and the setting with the limit."""
+    heartbeats = [(facts["disks"], facts["heartbeat_limit_s"], "resets itself", "O2CB_HEARTBEAT_THRESHOLD")]
+    if facts.get("fence_disks"):
+        own_s = o2cb.limit_s(facts["fence_threshold"])
+        heartbeats.append(
+            (facts["fence_disks"], own_s, "gives up its addresses", "'disk heartbeat threshold'")
+        )
+    for disks, limit_s, reaction, setting in heartbeats:
+        for disk in disks:
+            if limit_s is not None and _wait_of(disk) >= limit_s:
+                late = f"disk {disk['disk']} may take {_wait_of(disk):g} s to report a lost path"
+                yield f"node {pnn}: {late}, and the node {reaction} after {limit_s:g} s", setting
 
 
 def limits(stage: Stage) -> Found:

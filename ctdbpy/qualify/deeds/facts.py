@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import stat
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -14,7 +15,8 @@ from typing import Any, Final
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ConfigError
 from ctdbpy.host import realtime
-from ctdbpy.qualify.deeds.disks import disks_of, heartbeat_limit
+from ctdbpy.qualify.deeds.disks import heartbeat_limit
+from ctdbpy.qualify.deeds.multipath import paths_of
 from ctdbpy.qualify.deeds.state import State, wait_until
 from ctdbpy.qualify.saved import keep
 from ctdbpy.qualify.versions import mount_facts, versions
@@ -39,7 +41,7 @@ def facts(_state: State, *, path: str) -> dict[str, Any]:
         "daemon": _daemon(paths.pidfile),
         "wall_s": time.time(),
         "clock_is_kept": ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES)) != _TIME_ERROR,
-        "disks": list(disks_of(os.stat(path).st_dev)) if os.path.isdir(path) else [],
+        "disks": _disks_below(path),
         "heartbeat_limit_s": heartbeat_limit(),
         "state_directory": _present(paths.persistent.parent),
         **_configured(paths),
@@ -74,6 +76,15 @@ def sync_times(_state: State, *, directory: str, count: int, every_s: float) -> 
 def keep_report(_state: State, *, text: str, name: str) -> None:
     """Store the report of the run on this node."""
     keep(text, name)
+
+
+def _disks_below(path: str) -> list[dict[str, str | float]]:
+    """The disks that carry a file or a block device, none if it is missing."""
+    try:
+        found = os.stat(path)
+    except OSError:
+        return []
+    return paths_of(found.st_rdev if stat.S_ISBLK(found.st_mode) else found.st_dev)
 
 
 def _present(path: Path) -> str:
@@ -120,7 +131,13 @@ def _configured(paths: Paths) -> dict[str, Any]:
         configuration = load(paths)
     except ConfigError:
         return {"lock": "", "port": PORT_DEFAULT}
-    return {"lock": configuration.settings.lock or "", "port": configuration.port}
+    settings = configuration.settings
+    return {
+        "lock": settings.lock or "",
+        "port": configuration.port,
+        "fence_disks": _disks_below(settings.disk_heartbeat) if settings.disk_heartbeat else [],
+        "fence_threshold": settings.disk_threshold,
+    }
 
 
 DEEDS: Final[Mapping[str, Callable[..., object]]] = {

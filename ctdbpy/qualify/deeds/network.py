@@ -170,7 +170,11 @@ def send(_state: State, *, address: str, to: str, port: int, seconds: float, byt
             if not counted and now_s > began_s + seconds / 4:
                 # By now, TCP has found its speed, and the buffers are full.
                 from_s, counted = now_s, sent
-            sent += line.send(_CHUNK)
+            try:
+                sent += line.send(_CHUNK)
+            except (TimeoutError, ConnectionError):
+                # The cable is so slow that the buffers have stayed full until the receiver ended.
+                break
         return (sent - counted) / (time.monotonic() - from_s)
 
 

@@ -11,9 +11,9 @@ import pytest
 
 from ctdbpy.cli import o2cb_advice, ocfs2
 from ctdbpy.cli.ctdbctl import main
-from ctdbpy.cli.o2cb_disks import Wait, parse_queues, shared_disks
 from ctdbpy.config import o2cb
 from ctdbpy.config.nodes import NodeAddress
+from ctdbpy.qualify.deeds.multipath import Wait, parse_queues, shared_disks
 
 HOST = socket.gethostname().partition(".")[0]
 

@@ -14,6 +14,7 @@ from ctdbpy.qualify import table
 from ctdbpy.qualify.checks import attributes, network, nodes
 from ctdbpy.qualify.crew import Crew
 from ctdbpy.qualify.deeds.disks import disks_of, heartbeat_limit
+from ctdbpy.qualify.deeds.multipath import paths_of
 from ctdbpy.qualify.remedies import remedy
 from ctdbpy.qualify.stage import QUICK, Failed, NotTested, Stage
 
@@ -52,6 +53,13 @@ def test_losses_and_late_answers_are_named() -> None:
     assert found.value.found.pairs["lost, %"] == {"0-1": 20.0, "1-0": 0.0}
 
 
+def test_jitter_and_a_small_loss_are_told_of_a_network_that_passes() -> None:
+    probes = {(0, 1): trips(*[1.0, 3.0] * 99, sent=200), (1, 0): trips(*[1.0] * 200, sent=200)}
+    found = network.judge_links(probes, {(0, 1): 199, (1, 0): 200})
+    assert found.text == "round trips of 2.00 ms, jitter 2.00 ms, up to 0.5 % lost"
+    assert found.pairs["jitter, ms"] == {"0-1": 2.0, "1-0": 0.0}
+
+
 def _disk(sys: Path, name: str, place: str, **limits: str) -> Path:
     """A block device as the kernel shows it."""
     node = sys / "devices" / place / name
@@ -83,6 +91,19 @@ def test_the_slowest_disk_below_a_file_system_counts(tmp_path: Path) -> None:
     assert "150 s" in nodes.timeouts(stage(disks=found, heartbeat_limit_s=None)).text
     with pytest.raises(NotTested):
         nodes.timeouts(stage())
+    (multipath / "dm").mkdir()
+    (multipath / "dm/uuid").write_text("mpath-3600a0980\n")
+    queued = paths_of(os.makedev(254, 0), tmp_path, {"dm-0": 60.0})
+    with pytest.raises(Failed, match=r"^node 1: disk sda may take 210 s .* after 180 s$"):
+        nodes.timeouts(stage(disks=queued, heartbeat_limit_s=180.0))
+
+
+def test_the_disk_of_the_disk_heartbeat_is_held_against_its_threshold() -> None:
+    disks = [{"disk": "sdc", "timeout_s": 30.0, "recovery_s": 120.0}]
+    with pytest.raises(Failed, match=r"sdc may take 150 s .* gives up its addresses after 60 s$") as found:
+        nodes.timeouts(stage(fence_disks=disks, fence_threshold=31))
+    assert found.value.repair.endswith("raise 'disk heartbeat threshold'")
+    assert "150 s" in nodes.timeouts(stage(fence_disks=disks, fence_threshold=77)).text
 
 
 def test_a_disk_that_waits_for_ever_is_too_slow(tmp_path: Path) -> None:

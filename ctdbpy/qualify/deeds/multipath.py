@@ -80,6 +80,17 @@ def waits(devices: Iterable[int], sys: Path = _SYS, queues: Mapping[str, float] 
     return found
 
 
+def paths_of(
+    device: int, sys: Path = _SYS, queues: Mapping[str, float] | None = None
+) -> list[dict[str, str | float]]:
+    """As `disks_of`, with queue_s: how long multipath keeps requests while no path is left.
+
+    A queue without an end is left out: no threshold covers it, and it does not delay the change of a path.
+    """
+    queue_s = sum(each.covered_s - each.path_s for each in waits([device], sys, queues))
+    return [{**disk, "queue_s": queue_s} for disk in disks_of(device, sys)]
+
+
 def multipath_queues() -> dict[str, float]:
     """For how many seconds each multipath map keeps requests without a path. Empty without multipathd."""
     program = shutil.which("multipathd")
