@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -61,6 +62,12 @@ class Scene:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
+    with running(threshold=7) as found:
+        yield found
+
+
+@contextmanager
+def running(threshold: int) -> Iterator[Cluster]:
     with Lab(nodes=3, clients=0) as lab:
         cluster = Cluster(lab, "ctdbpy", cluster_lock=False, tunables={"HeartbeatLimit": 15})
         cluster.configure()
@@ -71,7 +78,7 @@ def cluster() -> Iterator[Cluster]:
             lines.append(f"  - {{number: {number}, address: {address}, fence: [disk: yes]}}")
         lines += [
             "settings:",
-            "  cluster: {disk heartbeat: /tmp/shared/disk, disk heartbeat threshold: 7}",
+            f"  cluster: {{disk heartbeat: /tmp/shared/disk, disk heartbeat threshold: {threshold}}}",
             "  logging: {location: file:/var/log/ctdb/log.ctdb, log level: NOTICE}",
             "  legacy: {realtime scheduling: no}",
         ]
@@ -178,3 +185,21 @@ def test_a_disk_that_one_node_has_lost_moves_its_addresses_and_one_that_all_have
     scene.cluster.wait_healthy()
     for host in scene.cluster.hosts:
         assert "recovery" not in scene.log(host)
+
+
+@pytest.mark.long
+def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold() -> None:
+    with running(threshold=31) as cluster:
+        scene = Scene(cluster)
+        led, *others = scene.leader_and_others()
+        for slow in ([others[0]], cluster.hosts):
+            scene = Scene(cluster)
+            scene.path("hang", *slow)
+            time.sleep(40)  # This is the fault, not a wait for something.
+            scene.path("works")
+            for host in slow:
+                scene.wait_said(host, "the shared disk answers again")
+                assert "it counts as lost after 60 s" in scene.log(host)
+            assert scene.states(led) == ["OK"] * 3
+            for host in cluster.hosts:
+                assert "recovery" not in scene.log(host) and "UNHEALTHY" not in scene.log(host)

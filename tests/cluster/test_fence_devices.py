@@ -2,6 +2,7 @@
 """A lost node is switched off by its management controller, which speaks IPMI with the leader.
 
 The controllers are OpenIPMI's simulator, on a host beside the cluster. They ask the lab's power switch.
+So does a network power switch there, which is Net-SNMP's agent.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import pytest
 
 from ctdbpy.lab import Lab, power, wait_until
 from ctdbpy.lab.services import Cluster
+from tests.cluster.test_fencing import Scene
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
 
@@ -45,6 +47,16 @@ case "$3 $4 $5" in
     "set power 0") ask off "$1" "$2" ;;
 esac
 """
+_SWITCH = f"rwcommunity {SECRET}\npass .1.3.6.1.4.1.318.1.1.12.3 /bin/sh /tmp/outlet\n"
+#: Called as `outlet -g OID` and `outlet -s OID integer VALUE`, for node 2. 1 means on, and 2 off.
+_OUTLET = """
+control="/tmp/control 2 {address}"
+if [ "$1" = -s ]; then
+    [ -e /tmp/lies ] || $control set power $((2 - $4)) >/dev/null
+else
+    printf '%s\\ninteger\\n%s\\n' "$2" $((2 - $($control get power | cut -d: -f2)))
+fi
+"""
 
 
 @pytest.fixture(scope="module")
@@ -54,9 +66,7 @@ def cluster() -> Iterator[Cluster]:
         cluster = Cluster(lab, "ctdbpy", cluster_lock=False, members=3, tunables={"HeartbeatLimit": 15})
         cluster.configure()
         beside = lab.nodes[3]
-        control = lab.path(beside, "/tmp/control")
-        control.write_text(_CONTROL.format(python=sys.executable, power=power.__file__))
-        control.chmod(0o755)
+        _write_control(lab, beside)
         lab.path(beside, "/tmp/board").write_text(_BOARD)
         for number, host in enumerate(cluster.hosts):
             address, port = lab.address(host, "private"), PORT + number
@@ -64,32 +74,34 @@ def cluster() -> Iterator[Cluster]:
             lab.path(beside, f"/tmp/lan{number}").write_text(text)
             argv = ["ipmi_sim", "-c", f"/tmp/lan{number}", "-f", "/tmp/board", "-s", f"/tmp/s{number}", "-n"]
             lab.spawn(beside, argv, lab.path(beside, f"/tmp/log{number}"))
-        for host in cluster.hosts:
-            etc = lab.path(host, "/etc/ctdbpy")
-            etc.mkdir(exist_ok=True)
-            (etc / "secret").write_text(SECRET)
-            (etc / "cluster.yaml").write_text(_configuration(lab, cluster, lab.address(beside, "private")))
-            cluster.start(host)
-        cluster.wait_healthy()
+        login = f"ipmi: {lab.address(beside, 'private')}, username: fencer, password file: /etc/ctdbpy/secret"
+        ports = ([PORT], [PORT + 99, PORT + 1], [PORT + 2])
+        _start(cluster, [[f"{{{login}, port: {port}}}" for port in each] for each in ports])
         yield cluster
 
 
-def _configuration(lab: Lab, cluster: Cluster, controllers: str) -> str:
-    def device(port: int) -> str:
-        login = "username: fencer, password file: /etc/ctdbpy/secret"
-        return f"{{ipmi: {controllers}, port: {port}, {login}}}"
+def _write_control(lab: Lab, host: str) -> None:
+    control = lab.path(host, "/tmp/control")
+    control.write_text(_CONTROL.format(python=sys.executable, power=power.__file__))
+    control.chmod(0o755)
 
+
+def _start(cluster: Cluster, devices: list[list[str]]) -> None:
+    """Start all nodes, each with its fence devices."""
+    lab = cluster.lab
     lines = ["quorum: majority", "tunables: {HeartbeatLimit: 15}", "nodes:"]
     for number, host in enumerate(cluster.hosts):
-        devices = [device(PORT + number)]
-        if number == 1:
-            devices.insert(0, device(PORT + 99))
-        lines.append(
-            f"  - {{number: {number}, address: {lab.address(host, 'private')}, "
-            f"fence: [{', '.join(devices)}]}}"
-        )
+        fence = ", ".join(devices[number])
+        lines.append(f"  - {{number: {number}, address: {lab.address(host, 'private')}, fence: [{fence}]}}")
     lines += ["settings:", "  logging: {location: file:/var/log/ctdb/log.ctdb, log level: NOTICE}"]
-    return "\n".join((*lines, "  legacy: {realtime scheduling: no}")) + "\n"
+    lines += ["  legacy: {realtime scheduling: no}"]
+    for host in cluster.hosts:
+        etc = lab.path(host, "/etc/ctdbpy")
+        etc.mkdir(exist_ok=True)
+        (etc / "secret").write_text(SECRET)
+        (etc / "cluster.yaml").write_text("\n".join(lines) + "\n")
+        cluster.start(host)
+    cluster.wait_healthy()
 
 
 def ctdbctl(cluster: Cluster, host: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -120,3 +132,40 @@ def test_devices_are_tested_and_a_lost_node_is_switched_off(cluster: Cluster) ->
     cluster.wait_healthy(["n0", "n2"])
     told = ctdbctl(cluster, "n0", "fence", "history").stdout
     assert "the next device is tried" in told and "says that it is off" in told, told
+
+
+@pytest.mark.long
+def test_the_cluster_waits_while_a_power_switch_has_no_power_or_lies() -> None:
+    with Lab(nodes=4, clients=0) as lab:
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, members=3)
+        cluster.configure()
+        beside, address = lab.nodes[3], lab.address(lab.nodes[3], "private")
+        switch = f"{{snmp: {address}, outlet: 7, community file: /etc/ctdbpy/secret, timeout: 8}}"
+        _start(cluster, [["command: /bin/false"], ["command: /bin/false"], [switch]])
+        scene = Scene(cluster)
+        lab.freeze("n2")
+        leader = scene.wait_said("cannot fence node 2: snmp", "n0", "n1")
+
+        _write_control(lab, beside)
+        lab.path(beside, "/tmp/lies").touch()
+        lab.path(beside, "/tmp/outlet").write_text(_OUTLET.format(address=lab.address("n2", "private")))
+        lab.path(beside, "/tmp/snmpd.conf").write_text(_SWITCH)
+        argv = [
+            "snmpd",
+            "-f",
+            "-Lo",
+            "-C",
+            "-c",
+            "/tmp/snmpd.conf",
+            "--persistentDir=/tmp/snmp",
+            "-I",
+            "-smux",
+        ]
+        lab.spawn(beside, argv, lab.path(beside, "/tmp/log"))
+        scene.wait_said("cannot fence node 2: snmp .* does not go off", leader)
+        assert lab.power("n2") == "frozen" and "recovery done" not in scene.log(leader)
+
+        lab.path(beside, "/tmp/lies").unlink()
+        scene.wait_said("node 2 is fenced: snmp", leader)
+        assert lab.power("n2") == "off"
+        scene.serves("n0", "n1")
