@@ -9,8 +9,8 @@ from typing import Final
 
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.nodes import active
-from ctdbpy.client.verdict import Sight
+from ctdbpy.client.nodes import active, connected
+from ctdbpy.client.verdict import SUSPENDED, Sight
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control, decode_reply
@@ -66,6 +66,10 @@ def _look(connection: Connection, patience_s: float) -> Sight:
     lost = [address for address, pnn in addresses.items() if pnn is None]
     if lost and _moves_none(connection):
         addresses, lost = {}, []
+    # A cut link always puts one of its ends out of service. So a healthy cluster is not asked.
+    is_whole = not any(node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED) for node in nodes) and not any(
+        each.kind == SUSPENDED for each in report.standing.entries
+    )
     return Sight(
         pnn=connection.pnn,
         nodes=nodes,
@@ -79,7 +83,24 @@ def _look(connection: Connection, patience_s: float) -> Sight:
             for address in lost[:LOST_MAX]
         },
         damaged=_damaged(connection),
+        links=_links(connection, nodes, patience_s) if patience_s and not is_whole else {},
     )
+
+
+def _links(
+    connection: Connection, nodes: Collection[NodeEntry], timeout_s: float
+) -> dict[int, dict[int, bool]]:
+    """By pnn, for each node that answers: which of the other nodes it is connected with."""
+    replies = connection.controls(Control.GET_NODEMAP, nodes=connected(nodes), timeout_s=timeout_s)
+    return {
+        pnn: {
+            node.pnn: not node.flags & NodeFlag.DISCONNECTED
+            for node in decode_reply(Control.GET_NODEMAP, reply.data).nodes
+            if node.pnn != pnn and not node.flags & NodeFlag.DELETED
+        }
+        for pnn, reply in replies.items()
+        if reply.status == 0
+    }
 
 
 def _damaged(connection: Connection) -> dict[str, str]:

@@ -69,6 +69,7 @@ class Sight:
     addresses: By public address, the node that serves it, or None.
     interfaces: By address without a node, then by pnn: the interfaces that may carry it.
     damaged: By name, what is wrong with persistent databases of this node (`pnn`).
+    links: By pnn, for nodes that were asked: by pnn of each other node, whether it is connected.
     """
 
     pnn: int
@@ -80,6 +81,7 @@ class Sight:
     addresses: Mapping[str, int | None] = field(default_factory=dict)
     interfaces: Mapping[str, Mapping[int, tuple[Iface, ...]]] = field(default_factory=dict)
     damaged: Mapping[str, str] = field(default_factory=dict)
+    links: Mapping[int, Mapping[int, bool]] = field(default_factory=dict)
 
     def flags(self, pnn: int) -> NodeFlag:
         """The flags of a node."""
@@ -228,6 +230,25 @@ def _nodes(sight: Sight) -> Iterator[Finding]:
                 break
 
 
+def _cut_links(sight: Sight) -> Iterator[Finding]:
+    """Two nodes do not reach each other, although a third one reaches both."""
+    addresses = {node.pnn: node.address.host for node in sight.nodes}
+    down = {
+        (min(pnn, other), max(pnn, other))
+        for pnn, links in sight.links.items()
+        for other, is_up in links.items()
+        if not is_up and other in addresses
+    }
+    for one, other in sorted(down):
+        if thirds := [pnn for pnn, links in sight.links.items() if links.get(one) and links.get(other)]:
+            text = (
+                f"the link between node {one} and node {other} is down, but node {min(thirds)} reaches both"
+            )
+            between = f"{addresses[one]} and {addresses[other]}"
+            repair = f"look for a firewall rule, a route or a switch that drops packets between {between}"
+            yield Finding(Level.WARNING, Cause.TROUBLE, text, repair)
+
+
 def _suspended(sight: Sight) -> Iterator[Finding]:
     """Nodes that are suspended while others serve."""
     active = [node for node in sight.nodes if not node.flags & NodeFlag.INACTIVE]
@@ -263,6 +284,7 @@ CAUSES: Final[tuple[Callable[[Sight], Iterable[Finding]], ...]] = (
     _addresses,
     _suspended,
     _nodes,
+    _cut_links,
     _databases,
     _troubles,
 )

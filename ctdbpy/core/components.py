@@ -18,6 +18,7 @@ from ctdbpy.core.failover.takeovers import Takeovers
 from ctdbpy.core.fencing.checks import FenceChecks
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.shared_disk import SharedDisk
+from ctdbpy.core.fencing.third_nodes import ThirdNodes
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.agreeing import Agreeing
@@ -112,7 +113,8 @@ class Components:
         self.one_lock = OneLock(state, self.cluster_lock, self.flags)
         self.election = Election(state, self.routing, self.cluster_lock)
         self.watchdogs = Watchdogs(state, self.routing)
-        self.fencing = Fencing(state, self.runner, self.watchdogs)
+        self.third_nodes = ThirdNodes(state, self.routing)
+        self.fencing = Fencing(state, self.runner, self.watchdogs, self.third_nodes)
         self.fence_checks = FenceChecks(state, self.runner)
         self.shared_disk = SharedDisk(state)
         self.agreeing = Agreeing(state, self.cluster_lock)

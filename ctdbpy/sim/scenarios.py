@@ -6,7 +6,8 @@ A scenario file has this form:
     # A comment.
     nodes 3                     how many nodes (default 3)
     seed 7                      default 1
-    fencing                     lost nodes are fenced
+    fencing                     lost nodes are fenced; likewise `watchdogs`, and `disks` for a shared disk
+    addresses 6                 how many public addresses (default 0)
     at 0 boot all               a deed (a fault or a command) at this second: see the methods `deed_*`
     at 4 crash leader           a node is n0, n1 ..., leader, follower (a member that does not lead), or
                                 it: the node of the last deed
@@ -40,7 +41,7 @@ CLIENTS_EVERY_S: Final = 0.5
 _TOLD: Final = re.compile(
     r"n\d+ (this node leads|recovery (begins|done|failed)|own flags|exits)"
     r"|n\d+ (suspended until|serves again)"
-    r"|n\d+ node \d+ is (banned|lost|fenced|taken for fenced)|n\d+ cannot (lead|fence)"
+    r"|n\d+ node \d+ is (banned|lost|fenced|spared|taken for fenced)|n\d+ cannot (lead|fence)"
     r"|^(?!n\d+ )"
     r"|n\d+ (boots|crashes|loses|pauses|goes on|stalls|has (a|n\d+) )"
     r"|n\d+ is (slow|stopped|continued|shut|told|switched)"
@@ -89,16 +90,21 @@ def play(text: str) -> Played:
         match words:
             case []:
                 pass
-            case [("nodes" | "seed" | "end") as name, value]:
+            case [("nodes" | "seed" | "addresses" | "end") as name, value]:
                 settings[name] = value
-            case ["fencing"]:
-                settings["fencing"] = "yes"
+            case [("fencing" | "watchdogs" | "disks") as name]:
+                settings[name] = "yes"
             case ["at", moment, *rest] if rest:
                 deeds.append((float(moment), rest))
             case _:
                 raise ValueError(f"cannot read line {number} of a scenario: {line!r}")
     cluster = Cluster(
-        int(settings.get("seed", 1)), nodes=int(settings.get("nodes", 3)), fencing="fencing" in settings
+        int(settings.get("seed", 1)),
+        nodes=int(settings.get("nodes", 3)),
+        addresses=int(settings.get("addresses", 0)),
+        fencing="fencing" in settings,
+        watchdogs="watchdogs" in settings,
+        disks="disks" in settings,
     )
     stage = _Stage(cluster)
     return stage.play(deeds, float(settings["end"]))

@@ -276,6 +276,7 @@ _SPECS: Final = (
     _live(Control.GET_CONNECTIONS, U32, ServedConnections, "ours; waits a moment for at most this many"),
     _live(Control.GET_LEADER, Nothing, U32, "ours; UNKNOWN_PNN if there is none"),
     _live(Control.CONFIGURE, ConfigurationRequest, ConfigurationReport, "ours; answers late"),
+    _live(Control.LEAVE_OUT, U32, Nothing, "ours; stop confirming this node; status: what is heard of it"),
     _live(Control.CONFIRM_FENCED, U32, Nothing, "ours; tells the leader that this node is certainly off"),
     _live(Control.GET_PROFILES, Nothing, Profiles, "ours; the profiles that this node knows"),
     _live(Control.AGREE, Str0, Nothing, "ours; the quorum that all nodes follow from now on"),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
+from enum import IntEnum
 from typing import ClassVar, Final, Self
 
 from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries, read_list, write_list
@@ -15,6 +16,15 @@ from ctdbpy.wire.codecs import Numbers, Structure
 
 #: `Silence.watchdog_ms` of a node that the answering one has not been linked with since it started.
 UNKNOWN_WATCHDOG: Final = 0xFFFFFFFF
+
+
+class LeftOut(IntEnum):
+    """The status of the answer to LEAVE_OUT: what the answering node hears of a node that the leader lost."""
+
+    UNHEARD = 0
+    HEARD = 1
+    #: Its databases are frozen, and it has no public address.
+    GIVEN_UP = 2
 
 
 @dataclass(frozen=True, slots=True)

@@ -186,6 +186,7 @@ class Control(IntEnum):
     GET_FENCES = OWN_CONTROLS + 25
     CHECK_FENCE = OWN_CONTROLS + 26
     GET_SILENCES = OWN_CONTROLS + 27
+    LEAVE_OUT = OWN_CONTROLS + 28
 
     @property
     def is_own(self) -> bool:

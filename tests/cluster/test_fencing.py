@@ -52,7 +52,7 @@ class Scene:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.lab = cluster.lab
-        self._begins = {host: cluster.log(host).stat().st_size for host in self.lab.nodes}
+        self._begins = {host: cluster.log(host).stat().st_size for host in cluster.hosts}
 
     def leader(self) -> str:
         said = self.cluster.tool("n0", "leader").stdout.strip()

@@ -127,6 +127,15 @@ def _confirm_fenced(components: Components, request: Request, pnn: int) -> Reply
     return refuse(problem) if problem else OK
 
 
+def _leave_out(components: Components, request: Request, pnn: int) -> Reply:
+    state = components.state
+    if request.client is not None or not state.is_led or request.pnn != state.leader:
+        return refuse("only the leader of this node may have a node left out")
+    if state.peer(pnn) is None or pnn in (state.pnn, state.leader):
+        return refuse(f"node {pnn} cannot be left out")
+    return Reply(int(components.third_nodes.leave_out(pnn)))
+
+
 def _fences(components: Components, _request: Request, _value: None) -> Reply:
     return Reply(data=components.fence_checks.states().pack())
 
@@ -184,6 +193,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.GET_LEADER: _leader,
     Control.CONFIGURE: _configure,
     Control.CONFIRM_FENCED: _confirm_fenced,
+    Control.LEAVE_OUT: _leave_out,
     Control.GET_PROFILES: _profiles,
     Control.AGREE: _agree,
     Control.GET_NODE_NAMES: _node_names,

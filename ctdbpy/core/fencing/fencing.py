@@ -6,7 +6,8 @@ stopped. One of them could then overwrite what its client has meanwhile written 
 
 So an administrator can configure fence devices, which take the power from a node. The leader uses them for
 each lost node, one after the other, and recovers without that node when one of them reports that the node is
-off. A node with a watchdog is also known to be off when enough time has passed (`watchdogs`).
+off. A node with a watchdog is also known to be off when enough time has passed (`watchdogs`). A node that
+other nodes still hear first gets the chance to give up (`third_nodes`).
 
 Source: docs/decisions/010.
 """
@@ -18,16 +19,20 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.core.effects import Fence, LogLevel, StopFence
+from ctdbpy.core.fencing.third_nodes import ThirdNodes
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import Fenced, PeerState
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import Quorum, State
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.fences import LeftOut
 
 #: If all devices of a node have failed, they are tried again after this time.
 RETRY_S: Final = 2.0
 #: A node that a device has switched off must be silent this long after `State.silence_s`.
 DOUBT_S: Final = 0.2
+#: A node that other nodes still hear has this long after `State.silence_s` to give up. Then it is fenced.
+GIVE_UP_S: Final = 2.0
 _LOOK_S: Final = 0.05
 #: In these states a lost node can no longer write: its databases are frozen, or its daemon has ended.
 _HARMLESS: Final = (PeerState.STILL, PeerState.GONE)
@@ -43,10 +48,13 @@ _Loss = tuple[int, float | None]
 class Fencing:
     """Decides which nodes are lost, and has them fenced."""
 
-    def __init__(self, state: State, runner: Runner, watchdogs: Watchdogs) -> None:
+    def __init__(self, state: State, runner: Runner, watchdogs: Watchdogs, third_nodes: ThirdNodes) -> None:
         self._state = state
         self._runner = runner
         self._watchdogs = watchdogs
+        self._third_nodes = third_nodes
+        #: By pnn: the loss for which the node has had its time to give up.
+        self._asked: dict[int, _Loss] = {}
         #: By pnn: the loss after which the node was fenced.
         self._fenced: dict[int, _Loss] = {}
         #: By pnn: the loss for which a device is in use.
@@ -74,6 +82,22 @@ class Fencing:
         if not lost:
             self._waited_for = ()
         return lost
+
+    async def let_give_up(self, lost: tuple[int, ...]) -> None:
+        """Spare those of these nodes that other nodes still hear, if they give up soon. Call before `fence`.
+
+        For nodes that no other node hears, this takes one round trip each.
+        """
+        state = self._state
+        until_s = state.now_s + state.silence_s + GIVE_UP_S
+        losses = {pnn: self._loss(pnn) for pnn in lost}
+        while losses:
+            for pnn, loss in list(losses.items()):
+                may_give_up = await self._may_give_up(pnn, loss)
+                if not may_give_up or state.now_s >= until_s or self._asked.get(pnn) == loss:
+                    self._asked[pnn] = losses.pop(pnn)
+            if losses:
+                await self._runner.sleep(_LOOK_S)
 
     async def fence(self, lost: tuple[int, ...]) -> None:
         """Fence these nodes. Done when a node has changed, but at the latest after RETRY_S."""
@@ -145,6 +169,19 @@ class Fencing:
         if state.hearing.peers.get(pnn) in _HARMLESS:
             return False
         return self._fenced.get(pnn) != self._loss(pnn)
+
+    async def _may_give_up(self, pnn: int, loss: _Loss) -> bool:
+        """Ask the other nodes about a lost one. True if they hear it, and it has not given up yet."""
+        heard = await self._third_nodes.ask(pnn) if self._is_lost(pnn) else {}
+        if not self._is_lost(pnn) or self._loss(pnn) != loss:
+            return False
+        for teller, answer in heard.items():
+            if answer is LeftOut.GIVEN_UP:
+                self._count(
+                    pnn, f"spared: node {teller} hears that it has given up its records and addresses"
+                )
+                return False
+        return bool(heard)
 
     def _is_due(self, pnn: int) -> bool:
         loss, again_s, _attempt = self._again.get(pnn, (None, 0.0, 0))

@@ -211,6 +211,7 @@ class LeaderLoop:
 
     async def _fence(self, lost: tuple[int, ...]) -> None:
         """Have lost nodes fenced, but only if this node certainly still leads."""
+        await self._fencing.let_give_up(lost)
         if self._state.quorum is Quorum.LOCK and not await self._leads_by_lock():
             return
         if lost := self._fencing.lost(lost):

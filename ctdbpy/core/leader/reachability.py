@@ -14,6 +14,8 @@ from ctdbpy.wire.constants import NodeFlag
 #: How long a link between two other nodes may be missing before one of them is banned. The link may come
 #: back, or one of the nodes may turn out to be dead.
 GRACE_S: Final = 2.0
+#: The same for a link that has worked before. Clients wait meanwhile, and neither node has to start first.
+CUT_GRACE_S: Final = 1.1
 #: How long a link may be missing if a nodes file lacks one of the two nodes. If an administrator has the
 #: nodes load a new file together, they do so within this time. Otherwise waiting longer would not help.
 LISTED_S: Final = 0.5
@@ -39,6 +41,8 @@ class Reachability:
         self._state = state
         self._bans = bans
         self._broken_since_s: dict[_Pair, float] = {}
+        #: Active nodes that have reached all other active ones since they became active.
+        self._joined: set[int] = set()
         #: Nodes that this leader has banned, each with the nodes that it could not reach.
         self._banned: dict[int, frozenset[int]] = {}
         self._seen_banned: set[int] = set()
@@ -51,6 +55,7 @@ class Reachability:
     def forget(self) -> None:
         """Forget everything, because this node no longer leads."""
         self._broken_since_s.clear()
+        self._joined.clear()
         self._banned.clear()
         self._seen_banned.clear()
         self._losses_s.clear()
@@ -74,6 +79,7 @@ class Reachability:
             if there.issuperset(pair):
                 self._losses_s[pair] = [*self._lately(pair), state.now_s]
         self._broken_since_s = since
+        self._joined = self._joined & there | there.difference(*broken)
         if not since:
             return 0.0
         lasting = [pair for pair, since_s in since.items() if state.now_s - since_s >= LISTED_S]
@@ -94,7 +100,9 @@ class Reachability:
         return [each for each in self._losses_s.get(pair, ()) if self._state.now_s - each < LATELY_S]
 
     def _grace_s(self, pair: _Pair) -> float:
-        return SHORT_GRACE_S if len(self._lately(pair)) >= OFTEN else GRACE_S
+        if len(self._lately(pair)) >= OFTEN:
+            return SHORT_GRACE_S
+        return CUT_GRACE_S if self._joined.issuperset(pair) else GRACE_S
 
     def _is_steady(self, pnn: int) -> bool:
         """Whether a banned node has reached the others for long enough to be let back."""
@@ -110,7 +118,8 @@ class Reachability:
         victim = max(counts, key=lambda pnn: (counts[pnn], pnn))
         missed = frozenset(pnn for pair in broken if victim in pair for pnn in pair if pnn != victim)
         often = max(len(self._lately(pair)) for pair in broken if victim in pair)
-        text = f"it and {_names(missed)} have not reached each other for {GRACE_S:g} s"
+        grace_s = min(self._grace_s(pair) for pair in broken if victim in pair)
+        text = f"it and {_names(missed)} have not reached each other for {grace_s:g} s"
         if often >= OFTEN:
             text = f"it and {_names(missed)} have lost each other {often + 1} times in the last minute"
         self._times[victim] = self._times.get(victim, 0) + 1 if often else 1

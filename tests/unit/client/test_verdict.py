@@ -149,3 +149,12 @@ def test_consequences_of_an_outage_come_after_it() -> None:
 def test_a_stopped_node_is_a_warning_and_no_outage() -> None:
     # This node is stopped, and so in recovery mode. The others serve.
     assert judge(sight(NodeFlag.STOPPED)).level is Level.WARNING
+
+
+def test_a_link_is_named_only_if_a_third_node_reaches_both_ends() -> None:
+    own = {1: True, 2: False}
+    (_, cut) = judge(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: True}})).findings
+    assert cut.text == "the link between node 0 and node 2 is down, but node 1 reaches both"
+    assert "between 10.0.0.1 and 10.0.0.3" in cut.repair
+    dead = judge(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: False}}))
+    assert len(dead.findings) == 1

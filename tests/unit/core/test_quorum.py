@@ -113,7 +113,9 @@ def test_if_two_members_cannot_reach_each_other_one_is_banned_until_they_can() -
     cluster.advance(5)
     agree(cluster, 0, 2, 3)
     assert cluster.nodes[1].node.state.own.flags & NodeFlag.BANNED
-    assert logged(cluster, 3, "node 1 is banned for 300 s: it and node 0 have not reached each other for 2 s")
+    assert logged(
+        cluster, 3, "node 1 is banned for 300 s: it and node 0 have not reached each other for 1.1 s"
+    )
     cluster.link(0, 1)
     cluster.advance(5)
     agree(cluster, 0, 1, 2, 3)

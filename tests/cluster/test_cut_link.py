@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""One of the three links of a cluster is cut. Its ends are healthy, and both reach the third node.
+
+The time limits are the defaults, which a busy machine does not always keep.
+tests/simulation/test_cut_links.py has such cases for every run.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator
+from datetime import datetime
+
+import pytest
+
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.services import Cluster
+from tests.cluster.file_systems import shell
+from tests.cluster.test_fencing import LIMIT_S, Scene
+
+pytestmark = [pytest.mark.root, pytest.mark.long, pytest.mark.timeout(240)]
+
+_ADDRESSES = [f"10.78.0.{200 + number}/24" for number in range(3)]
+_DROP = """
+nft add table inet wall
+nft 'add chain inet wall in {{ type filter hook input priority 0; }}'
+nft add rule inet wall in ip saddr {peer} {what} drop
+"""
+
+
+@pytest.fixture
+def scene() -> Iterator[Scene]:
+    with Lab(nodes=3, clients=0) as lab:
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, fencing=True, public_addresses=_ADDRESSES)
+        cluster.configure()
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+        Scene(cluster).serves(*lab.nodes)
+        scene = Scene(cluster)
+        yield scene
+        for host in lab.nodes:
+            print(f"--- {host} said:\n{scene.log(host)}")
+
+
+@pytest.mark.parametrize(("what", "limit_s"), [("", 2.0), ("meta l4proto tcp", 20.0)], ids=["all", "tcp"])
+@pytest.mark.parametrize("end", ["leader", "follower"])
+def test_two_nodes_go_on_and_the_link_is_named(scene: Scene, end: str, what: str, limit_s: float) -> None:
+    lab, leader = scene.lab, scene.leader()
+    stays, leaves = scene.others(leader)
+    ends = sorted((leader if end == "leader" else stays, leaves))
+    shell(lab, ends[0], _DROP.format(peer=lab.address(ends[1], "private"), what=what))
+    cut_s = time.time()
+    shell(lab, ends[1], _DROP.format(peer=lab.address(ends[0], "private"), what=what))
+    scene.wait_said("recovery done", leader)
+    (done, *_) = re.findall(r"^(\S+) .*recovery done", scene.log(leader), re.MULTILINE)
+    took_s = datetime.fromisoformat(done).timestamp() - cut_s
+    print(f"two nodes went on after {took_s:.2f} s")
+
+    def serves_all(*hosts: str) -> bool:
+        held = "".join(shell(lab, host, "ip address") for host in hosts)
+        return all(held.count(address) == 1 for address in _ADDRESSES)
+
+    wait_until("they have all addresses", lambda: serves_all(leader, stays), timeout_s=LIMIT_S)
+    assert serves_all(*lab.nodes), "the third node has none"
+    scene.cluster.tool(leader, "pstore", "kept.tdb", "who", "two")
+    assert scene.cluster.tool(stays, "pfetch", "kept.tdb", "who").stdout == "two\n"
+    link = f"the link between node {ends[0][1:]} and node {ends[1][1:]} is down"
+    for host in lab.nodes:
+        wait_until(
+            f"'{host}' names the link",
+            lambda host=host: link in scene.ctdbctl(host, "why").stdout,  # type: ignore[misc]
+            timeout_s=LIMIT_S,
+        )
+    print(scene.ctdbctl(leader, "why").stdout)
+    for host in ends:
+        shell(lab, host, "nft delete table inet wall")
+    scene.serves(*lab.nodes)
+    scene.nobody_is_fenced()
+    assert took_s < limit_s

@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""One of the three links of a cluster is cut, and stays so. Each kind of fencing has to decide soon."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.core.fencing.third_nodes import ThirdNodes
+from ctdbpy.sim.scenarios import Played, play
+from ctdbpy.wire.fences import LeftOut
+
+_KINDS = {"none": "", "devices": "fencing", "watchdogs": "watchdogs", "disk": "fencing\ndisks"}
+
+
+def cut(kind: str, end: str, *more: str) -> Played:
+    """Cut the link between `end` and a follower at second 5."""
+    start = (_KINDS[kind], "addresses 3", "at 0 boot all", f"at 5 cut {end} <-> follower")
+    return play("\n".join((*start, *more, "end 20")))
+
+
+def times(played: Played, text: str) -> list[float]:
+    """The seconds after the cut at which the story has this text."""
+    found = (float(line.split()[0]) - 5 for line in played.story if text in line)
+    return [each for each in found if each >= 0]
+
+
+@pytest.mark.parametrize("end", ["leader", "follower"])
+@pytest.mark.parametrize("kind", _KINDS)
+def test_two_nodes_go_on_within_two_seconds_and_the_third_keeps_its_power(kind: str, end: str) -> None:
+    played = cut(kind, end)
+    assert played.complaints == ()
+    (recovered_s,) = times(played, "recovery done")
+    assert recovered_s < 2
+    assert not times(played, "loses power")
+
+
+def test_a_node_that_is_paused_before_it_has_given_up_is_fenced() -> None:
+    played = cut("devices", "leader", "at 5.3 pause it 10")
+    assert played.complaints == ()
+    assert times(played, "is switched off") and not times(played, "is spared")
+
+
+def test_a_checker_notices_if_a_node_is_spared_because_it_is_heard(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ThirdNodes, "leave_out", lambda _self, _pnn: LeftOut.GIVEN_UP)
+    (complaint,) = cut("devices", "leader", "at 5.3 pause it 10").complaints
+    assert "is paused and was not fenced" in complaint
