@@ -106,6 +106,8 @@ class Helper:
         connection.setblocking(False)
         self._connection = connection
         self._received = b""
+        #: Lines not sent yet. This process must not wait for a daemon that is paused and reads nothing.
+        self._unsent = bytearray()
         self._host = HostAddresses(self._log)
         self._announcer = Announcer()
         self._lease = Lease()
@@ -117,8 +119,6 @@ class Helper:
         self._held: dict[bytes, str] = {}
         self._told = ""
         self._tell_s: float | None = 0.0
-        #: Lines not sent yet. This process must not wait for a daemon that is paused and reads nothing.
-        self._unsent = bytearray()
 
     def serve(self) -> None:
         """Work until the socket closes, then remove all addresses."""

@@ -91,6 +91,8 @@ def test_a_machine_whose_daemon_hangs_is_reset_before_the_others_go_on(lab: Lab)
         wait_until("the others go on", lambda: said("its watchdog has had the time"), timeout_s=LIMIT_S)
         wait_until("they recover", lambda: said("lmasters [0, 1]\n"), timeout_s=LIMIT_S)
         assert "softdog: Initiating system reboot" in guest.console()
+        # This kernel lacks modules that the host has, such as that for ending connections.
+        assert "Traceback" not in lab.path("n2", "/var/log/guest.log").read_text(errors="replace")
     finally:
         print(lab.path("n2", "/var/log/guest.log").read_text(errors="replace")[-3000:])
         for host in lab.nodes[:2]:
