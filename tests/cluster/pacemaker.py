@@ -115,4 +115,4 @@ chmod 750 /var/lib/pacemaker
 
 def is_installed() -> bool:
     """True if this machine has the programs."""
-    return subprocess.run(["which", "pacemakerd", "corosync"], capture_output=True).returncode == 0
+    return subprocess.run(["which", "pacemakerd", "crm_mon", "corosync"], capture_output=True).returncode == 0
