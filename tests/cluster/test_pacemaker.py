@@ -71,7 +71,7 @@ def test_one_side_decides_and_the_other_follows() -> None:
 
         tested = ctdbctl(lab, "fence", "test", "2", "--json")
         (device,) = json.loads(tested.stdout)["devices"]
-        assert (device["state"], device["error"]) == ("on", ""), tested
+        assert (device["state"], device["error"]) == ("on", None), tested
         checked = ctdbctl(lab, "config", "check", "--local")
         assert "Pacemaker decides which nodes are fenced, and ctdbpyd waits for it" in checked.stderr, checked
         refused = command(lab, _FENCE, "off", "n2")

@@ -4,20 +4,25 @@
 from __future__ import annotations
 
 import os
+import socket
+import struct
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from ctdbpy.net.fence_orders import Deed
 from tests.unit.daemon.conftest import wait_until
-from tests.unit.fencer.conftest import Box, Process, ipmi
+from tests.unit.fencer.conftest import LIMIT_S, Box, Process, ipmi
 
 _GROUPS = Path("/sys/fs/cgroup/memory")
 _LIMIT_BYTES = 96 << 20
+_SO_TIMESTAMP = 29
+_TIME = struct.Struct("ll")
 _HOG = "kept = []\nwhile True: kept.append(bytearray(b'x') * (1 << 16))"
 
 pytestmark = pytest.mark.skipif(
@@ -60,12 +65,8 @@ def group() -> Iterator[Group]:
     found.remove()
 
 
-def test_a_host_is_switched_off_while_no_memory_is_free(
-    group: Group, controller: Box, start: Callable[..., Process]
-) -> None:
-    fencer = start(ipmi(controller), realtime=True)
-    assert fencer.ask(Deed.STATUS).state == "on"
-    assert "memory locked" in fencer.notes
+@contextmanager
+def no_memory(group: Group, fencer: Process) -> Iterator[None]:
     group.add(fencer.process.pid)
     hog = subprocess.Popen(["sh", "-c", 'read go; exec "$@"', "-", sys.executable, "-c", _HOG], stdin=-1)
     try:
@@ -74,12 +75,44 @@ def test_a_host_is_switched_off_while_no_memory_is_free(
         with hog.stdin as words:
             words.write(b"\n")
         wait_until(lambda: group.is_full, "the memory is full")
-        began_s = time.monotonic()
-        assert fencer.ask(Deed.OFF).state == "off"
-        took_s = time.monotonic() - began_s
+        yield
         assert group.is_full, "there was no memory all the time"
-        print(f"switched off after {took_s * 1000:.0f} ms")
-        assert took_s < 1.0
     finally:
         hog.kill()
         hog.wait()
+
+
+def test_a_host_is_switched_off_while_no_memory_is_free(
+    group: Group, controller: Box, start: Callable[..., Process]
+) -> None:
+    fencer = start(ipmi(controller), realtime=True)
+    assert fencer.ask(Deed.STATUS).state == "on"
+    assert "memory locked" in fencer.notes
+    with no_memory(group, fencer):
+        began_s = time.monotonic()
+        assert fencer.ask(Deed.OFF).state == "off"
+        took_s = time.monotonic() - began_s
+        print(f"switched off after {took_s * 1000:.0f} ms")
+        assert took_s < 1.0
+
+
+@pytest.mark.long
+def test_the_first_request_leaves_within_a_tenth_of_a_second(
+    group: Group, controller: Box, start: Callable[..., Process]
+) -> None:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as device:
+        device.bind(("127.0.0.1", 0))
+        device.settimeout(LIMIT_S)
+        # The kernel notes when the request arrives, however late this process runs.
+        device.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMP, 1)
+        fencer = start(ipmi(controller), ipmi(controller, port=str(device.getsockname()[1])), realtime=True)
+        assert fencer.ask(Deed.STATUS).state == "on"
+        with no_memory(group, fencer):
+            began_s = time.time()
+            fencer.order(Deed.OFF, device=1)
+            ordered_s = time.time()
+            _request, ((_level, _kind, stamp),), *_ = device.recvmsg(512, socket.CMSG_SPACE(_TIME.size))
+    seconds, microseconds = _TIME.unpack(stamp)
+    arrived_s = seconds + microseconds / 1e6
+    print(f"the request left after {(arrived_s - began_s) * 1000:.1f} ms")
+    assert arrived_s - ordered_s < 0.1
