@@ -42,9 +42,9 @@ def configuration(lab: Lab, command: Path) -> str:
     return "\n".join(["quorum: majority", "tunables: {HeartbeatLimit: 15}", "nodes:", *nodes, *more]) + "\n"
 
 
-def ctdbctl(lab: Lab, *arguments: str) -> subprocess.CompletedProcess[str]:
+def ctdbctl(lab: Lab, *arguments: str, host: str = "n0") -> subprocess.CompletedProcess[str]:
     argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
-    return lab.run("n0", argv, timeout_s=LIMIT_S, check=False, env=_ENVIRON)
+    return lab.run(host, argv, timeout_s=LIMIT_S, check=False, env=_ENVIRON)
 
 
 def command(lab: Lab, program: Path, deed: str, host: str) -> subprocess.CompletedProcess[str]:
@@ -92,7 +92,7 @@ def test_one_side_decides_and_the_other_follows() -> None:
                 lambda file=file: "node-down 2 n2" in file.read_text(),  # type: ignore[misc]
                 timeout_s=LIMIT_S,
             )
-        assert "the cluster goes on without it" in ctdbctl(lab, "events").stdout
+            assert "the cluster goes on without it" in ctdbctl(lab, "events", host=host).stdout
 
         # Now ctdbpyd decides, and Pacemaker's devices carry it out.
         stack.run("crm_attribute --type crm_config --name stonith-enabled --update false")

@@ -48,10 +48,9 @@ class Decisions:
             ("CTDB_REASON", reason),
         )
         state.emit(TellAdministrator(UP if is_up else DOWN, facts))
-        if state.is_leader:
-            # All nodes run the commands, but one line in the history is enough.
-            text = "the cluster goes on with it" if is_up else f"the cluster goes on without it: {reason}"
-            state.note("up" if is_up else "down", pnn, text)
+        # Every node notes it, because `ctdbctl events` shows the history of one node.
+        text = "the cluster goes on with it" if is_up else f"the cluster goes on without it: {reason}"
+        state.note("up" if is_up else "down", pnn, text)
 
     def _reason(self, pnn: int) -> str:
         """Why the node has the first of its flags."""

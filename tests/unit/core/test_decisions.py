@@ -51,4 +51,4 @@ def test_a_lost_node_is_down_only_after_it_was_fenced() -> None:
         "it is silent"
     )
     events = [event for pnn in (1, 2) for event in cluster.nodes[pnn].node.state.history.events]
-    assert [event.pnn for event in events if event.kind == "down"] == [0], "the leader alone notes it"
+    assert [event.pnn for event in events if event.kind == "down"] == [0, 0], "each node notes it"
