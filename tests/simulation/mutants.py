@@ -210,9 +210,9 @@ TABLE: tuple[Mutant, ...] = (
         "a watchdog is always fed",
         mistakes.a_watchdog_is_always_fed,
         ("FencedFirst",),
-        ("stall", "revive"),
+        ("isolate_and_stall", "revive"),
         watchdogs=True,
-        first=12,
+        disks=True,
     ),
     Mutant(
         "a watchdog is expected to act at once",
