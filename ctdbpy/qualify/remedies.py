@@ -6,7 +6,7 @@ The settings of GlusterFS and MooseFS were tried with Debian's packages: see doc
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 _GLUSTER_DATA: Final = (
@@ -26,10 +26,17 @@ _ROWS: Final[tuple[tuple[str, str, str], ...]] = (
     ("fuse.glusterfs", "data.", _GLUSTER_DATA),
     ("fuse.glusterfs", "names.rename", _GLUSTER_DATA),
     ("fuse.glusterfs", "files.acl", "mount it with the option acl"),
+    ("fuse.mfs", "data.counter", "mount it with -o mfscachemode=DIRECT on all nodes, and test with --full"),
     ("ocfs2", "locks.", _OCFS2_LOCKS),
     ("nfs", "", "nodes must not share files by NFS: use a cluster file system"),
     ("nfs4", "", "nodes must not share files by NFS: use a cluster file system"),
 )
+
+
+def kind_of(mount: Mapping[str, str]) -> str:
+    """The kind of a file system. MooseFS calls itself just `fuse`, and names itself in the source."""
+    kind = mount.get("kind", "")
+    return "fuse.mfs" if kind == "fuse" and mount.get("source", "").startswith("mfs#") else kind
 
 
 def remedy(kinds: Iterable[str], test: str) -> str:

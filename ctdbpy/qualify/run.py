@@ -16,7 +16,7 @@ from typing import Any, Final
 from ctdbpy.errors import ClientError
 from ctdbpy.qualify import table
 from ctdbpy.qualify.crew import Crew, Hung, Node, NodeLost, Refused
-from ctdbpy.qualify.remedies import remedy
+from ctdbpy.qualify.remedies import kind_of, remedy
 from ctdbpy.qualify.report import Distribution, Machine, Outcome, Report, Result
 from ctdbpy.qualify.saved import file_name
 from ctdbpy.qualify.stage import FULL, GENTLE, QUICK, Failed, Found, NotTested, Pace, Stage, Test
@@ -175,7 +175,7 @@ def _run_one(stage: Stage, test: Test) -> Result:
     outcome, repair, found = ending.outcome, ending.repair, ending.found
     if outcome is Outcome.FAILED:
         outcome = Outcome.FAILED if test.is_needed else Outcome.LIMITED
-        kinds = {facts.get("mount", {}).get("kind", "") for facts in stage.facts.values()}
+        kinds = {kind_of(facts.get("mount", {})) for facts in stage.facts.values()}
         repair = repair or remedy(kinds, test.name)
     return Result(
         test.name,

@@ -102,7 +102,7 @@ def set_gluster(lab: Lab, settings: dict[str, str], volume: str = "files") -> No
     shell(lab, lab.nodes[0], f"gluster --mode=script volume set {volume} {words}")
 
 
-def start_moosefs(lab: Lab, *, place: str = PLACE) -> None:
+def start_moosefs(lab: Lab, *, place: str = PLACE, options: str = "rw") -> None:
     """Start MooseFS with its master on the first node, and mount it on all."""
     master = lab.address(lab.nodes[0], "private")
     for host in lab.nodes:
@@ -125,7 +125,7 @@ echo /tmp/chunks >/etc/mfs/mfshdd.cfg
     for host in lab.nodes:
         shell(lab, host, "mfschunkserver start")
     for host in lab.nodes:
-        shell(lab, host, f"mfsmount -H {master} {place}")
+        shell(lab, host, f"mfsmount -H {master} -o {options} {place}")
 
 
 def mount_ocfs2(guests: Sequence[Guest]) -> None:

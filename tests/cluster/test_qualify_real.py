@@ -42,6 +42,8 @@ QUICK_S = 60.0
 FULL_S = 900.0
 #: FUSE has no leases and no notification between its clients.
 FUSE_LACKS = {"hints.leases", "hints.notify"}
+#: With the page cache, MooseFS loses one of some thousand additions on a busy machine.
+MOOSEFS_MOUNT = "mfscachemode=DIRECT"
 _SUITES = ("smb2.lock", "smb2.oplock")
 #: These suites connect to one address. Each connection to this one goes to the next node, so that the two
 #: clients of a test meet through the cluster.
@@ -106,7 +108,7 @@ def test_glusterfs_is_refused_until_it_is_coherent() -> None:
 
 def test_moosefs_passes() -> None:
     with Lab(nodes=3, clients=0) as lab:
-        start_moosefs(lab)
+        start_moosefs(lab, options=MOOSEFS_MOUNT)
         report = look(lab, cut_off=2)
         assert names(report, Outcome.FAILED) == set()
         assert names(report, Outcome.LIMITED) <= {"data.mapped", "locks.silent", *FUSE_LACKS}
@@ -123,7 +125,7 @@ def test_a_full_run_before_the_first_start_and_a_gentle_one_beside_the_daemons(t
             return done.stdout
 
         allow_logins(lab, tmp_path)
-        start_moosefs(lab)
+        start_moosefs(lab, options=MOOSEFS_MOUNT)
         cluster = Cluster(lab, "ctdbpy", tunables={"HeartbeatLimit": 15})
         cluster.configure()
         assert "qualified (full test of 3 nodes" in ctdbctl("n0", f"qualify {PLACE} --full --html /tmp/page")
@@ -159,6 +161,7 @@ def test_samba_with_the_advice_gives_the_verdicts_of_a_local_file_system() -> No
             shell(lab, "n0", f"mkdir -p -m 1777 {path}; net conf addshare {name} {path} writeable=y")
         targets = ", ".join(f"{number} : {lab.address(node)}" for number, node in enumerate(lab.nodes))
         shell(lab, "c0", _IN_TURN.format(address=_ANY_NODE, targets=targets))
+        differences = []
         for suite in _SUITES:
             # Most of a suite is waiting for time limits, so both can run at the same time.
             with ThreadPoolExecutor() as pool:
@@ -166,7 +169,8 @@ def test_samba_with_the_advice_gives_the_verdicts_of_a_local_file_system() -> No
                 tested = pool.submit(_verdicts, lab, _ANY_NODE, "tested", suite)
             print(suite, Counter(local.result().values()), Counter(tested.result().values()))
             assert Counter(local.result().values())["success"] >= 20
-            assert tested.result() == local.result()
+            differences += sorted(tested.result().items() ^ local.result().items())
+        assert differences == []
     finally:
         stand.end()
 
@@ -174,6 +178,7 @@ def test_samba_with_the_advice_gives_the_verdicts_of_a_local_file_system() -> No
 def _verdicts(lab: Lab, address: str, share: str, suite: str) -> dict[str, str]:
     argv = ["smbtorture", f"//{address}/{share}", "-U", LOGIN, suite]
     said = lab.run("c0", argv, timeout_s=600, check=False).stdout
+    print(share, *re.findall(r"^(?:failure|error): .*\n.*", said, re.MULTILINE), sep="\n")
     return {
         test: verdict
         for verdict, test in re.findall(r"^(success|failure|error|skip): (\S+)", said, re.MULTILINE)

@@ -80,8 +80,9 @@ def count(
 
 
 def counted(_state: State, *, file: str) -> int:
-    """The number in a file, opened anew."""
-    with open(file, "rb", buffering=0) as stream:
+    """The number in a file, opened anew and read behind the lock."""
+    with open(file, "r+b", buffering=0) as stream:
+        locking.wait_for_lock(stream.fileno(), "write", 0, 1, _LOCK_LIMIT_S)
         return int(_COUNTER.unpack(stream.read(_COUNTER.size))[0])
 
 

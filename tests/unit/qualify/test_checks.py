@@ -15,7 +15,7 @@ from ctdbpy.qualify.checks import attributes, network, nodes
 from ctdbpy.qualify.crew import Crew
 from ctdbpy.qualify.deeds.disks import disks_of, heartbeat_limit
 from ctdbpy.qualify.deeds.multipath import paths_of
-from ctdbpy.qualify.remedies import remedy
+from ctdbpy.qualify.remedies import kind_of, remedy
 from ctdbpy.qualify.stage import QUICK, Failed, NotTested, Stage
 
 FACTS: dict[str, Any] = {
@@ -151,6 +151,7 @@ def test_samba_gets_one_device_number_for_all_nodes(
 
 
 def test_a_remedy_belongs_to_a_file_system_and_a_test() -> None:
+    assert "DIRECT" in remedy([kind_of({"kind": "fuse", "source": "mfs#master:9421"})], "data.counter")
     assert "o2cb" in remedy(["ocfs2"], "locks.exclusive")
     assert remedy(["ocfs2"], "data.counter") == remedy(["ext4"], "locks.exclusive") == ""
 
