@@ -15,7 +15,7 @@ _KINDS = {"none": "", "devices": "fencing", "watchdogs": "watchdogs", "disk": "f
 def cut(kind: str, end: str, *more: str) -> Played:
     """Cut the link between `end` and a follower at second 5."""
     start = (_KINDS[kind], "addresses 3", "at 0 boot all", f"at 5 cut {end} <-> follower")
-    return play("\n".join((*start, *more, "end 20")))
+    return play("\n".join((*start, *more, "end 12")))
 
 
 def times(played: Played, text: str) -> list[float]:
@@ -35,12 +35,12 @@ def test_two_nodes_go_on_within_two_seconds_and_the_third_keeps_its_power(kind: 
 
 
 def test_a_node_that_is_paused_before_it_has_given_up_is_fenced() -> None:
-    played = cut("devices", "leader", "at 5.3 pause it 10")
+    played = cut("devices", "leader", "at 5.3 pause it 5")
     assert played.complaints == ()
     assert times(played, "is switched off") and not times(played, "is spared")
 
 
 def test_a_checker_notices_if_a_node_is_spared_because_it_is_heard(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ThirdNodes, "leave_out", lambda _self, _pnn: LeftOut.GIVEN_UP)
-    (complaint,) = cut("devices", "leader", "at 5.3 pause it 10").complaints
+    (complaint,) = cut("devices", "leader", "at 5.3 pause it 5").complaints
     assert "is paused and was not fenced" in complaint

@@ -14,6 +14,7 @@ from ctdbpy.sim import runs
 from ctdbpy.sim.bad_nodes import KINDS
 from ctdbpy.sim.cluster import HARMLESS, Cluster, run
 from ctdbpy.sim.faults import FAULTS, FENCING_FAULTS, RARE_FAULTS
+from ctdbpy.sim.scenarios import play
 
 #: For more seeds: CTDBPY_SEEDS=1000 ./dev test simulation
 SEEDS = int(os.environ.get("CTDBPY_SEEDS", "40"))
@@ -109,9 +110,11 @@ def test_clusters_with_a_shared_disk_never_continue_beside_a_node_that_serves(no
         _replay(runs.Wanted(seed, nodes, addresses=addresses, fencing=seed % 5 > 0, disks=True))
 
 
-@pytest.mark.parametrize("seed", [2, 3, 6])
-def test_a_node_that_is_cut_off_is_asked_and_not_shot(seed: int) -> None:
-    cluster = run(seed, faults=12, only=("isolate",), fencing=True, disks=True)
+@pytest.mark.parametrize("who", ["leader", "follower"])
+def test_a_node_that_is_cut_off_is_asked_and_not_shot(who: str) -> None:
+    played = play(f"fencing\ndisks\nat 0 boot all\nat 3 isolate {who}\nend 10")
+    assert played.complaints == ()
+    cluster = played.cluster
     assert cluster.switch is not None
     assert cluster.switch.confirmed
     assert not cluster.switch.taken
