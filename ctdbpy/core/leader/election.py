@@ -74,6 +74,8 @@ class Election:
         self._could_lead = False
         #: The node that named the present leader, if this node cannot reach that leader itself.
         self._teller: int | None = None
+        #: The present leader had the best claim, but has not said yet that it leads. It may have given up.
+        self._is_presumed = False
         self._said = ""
 
     @property
@@ -108,7 +110,7 @@ class Election:
             self._hearsay(source, leader)
         elif state.is_leader and not self.in_progress:
             self.force(f"node {leader} says that it leads, too")
-        elif self._has_live_leader and leader != state.leader:
+        elif self._has_live_leader and leader != state.leader and not self._is_presumed:
             # Two nodes say that they lead. Tell the new one about our leader, and ask our leader whether it
             # still leads: it may have won here, but follow the new one itself.
             self._tell_leader(leader)
@@ -353,6 +355,7 @@ class Election:
             self.force("no node claimed to lead")
         else:
             self._follow(state.leader)
+            self._is_presumed = True
             if not self._lock.is_needed:
                 # Without a cluster lock nothing delays the winner, so its broadcast has to come soon.
                 self._silence_s = state.now_s + HEARSAY_S
@@ -443,6 +446,7 @@ class Election:
             # If this node led until this election, it may still hold the lock, which the new leader needs.
             self._lock.drop(f"node {leader} leads")
         state.leader = leader
+        self._is_presumed = False
         self._teller = None
         self._broadcast_s = None
         self._silence_s = state.now_s + state.config.leader_timeout_s

@@ -92,6 +92,18 @@ def test_a_winner_that_never_reports_to_lead_is_not_waited_for_long() -> None:
     assert claims(harness.advance(1.5))
 
 
+def test_a_node_that_says_that_it_leads_counts_more_than_a_winner_that_has_not_said_so() -> None:
+    harness = Harness(several_nodes(3))
+    harness.give(LinkUp(1))
+    harness.give(LinkUp(2))
+    harness.advance(0.3)
+    harness.give(claim(1, EARLY))
+    harness.advance(0.3)
+    assert leader(harness) == 1
+    harness.give(leads(2))
+    assert leader(harness) == 2
+
+
 def test_of_two_leaders_the_first_is_asked_and_may_name_the_second() -> None:
     harness = Harness(several_nodes(3))
     harness.give(LinkUp(1))
