@@ -145,12 +145,15 @@ def test_mounts_that_come_and_go_are_admitted(site):
 def test_fuse_gives_hints_and_no_promise(site):
     site.sh("n2", f"mkdir -p /tmp/brick/old; bindfs /tmp/brick {EXPORT}")
     site.doubts("FUSE")
-    for change, name in (("mkdir new", "."), ("touch old/a", "old"), ("echo a >new/b", "new/b")):
-        # The watcher finds directories bit by bit, so give it two more rounds.
-        for _ in range(2):
-            site.doubts("FUSE")
-        inode = int(site.sh("n2", f"cd {EXPORT}; {change}; stat -c %i {name}"))
-        assert not site.until(lambda each, inode=inode: inode in each.inodes)[-1].is_complete
+    for folder in ("old", "new"):
+        # The watcher finds directories bit by bit, so the first changes may go unseen.
+        def is_hinted(folder=folder):
+            change = f"cd {EXPORT}; mkdir -p {folder}; cd {folder}; echo a >>a; rm $(mktemp -p .)"
+            inodes = set(map(int, site.sh("n2", f"{change}; stat -c %i . a").split()))
+            return inodes <= {inode for each in site.notices()[site.at :] for inode in each.inodes}
+
+        wait_until(f"changes in '{folder}' are told", is_hinted, timeout_s=60, pause_s=0.1)
+    assert not any(each.is_complete for each in site.notices()[site.at :])
     site.sh("n2", f"umount --lazy {EXPORT}")
     site.mends()
 

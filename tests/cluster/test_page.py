@@ -227,9 +227,16 @@ def test_a_lost_node_is_shown_within_a_second_with_the_reason(cluster: Cluster, 
         f"{row('gamma')}; if (text.includes('disconnected')) done([Date.now() / 1000, text]); "
         "else requestAnimationFrame(look); }; look(); }), true"
     )
+    # If the test fails, this tells a slow server from a browser that is slow to paint.
+    browser.value(
+        f"new MutationObserver(() => {{ if ({row('gamma')}.includes('disconnected')) "
+        "window.told ??= Date.now() / 1000; }).observe(document.getElementById('node-list'), "
+        "{subtree: true, childList: true, characterData: true})"
+    )
     before_s = time.time()
     cluster.lab.power_off("n2")
     shown_s, text = browser.value("window.lost")
+    print(f"in the page after {browser.value('window.told') - before_s:.2f} s")
     print(f"shown {shown_s - before_s:.2f} s after the order to switch the node off")
     assert "no heartbeat" in text
     # The incident opens into what happened on each node.

@@ -21,7 +21,8 @@ import grpc
 import pytest
 from google.protobuf.descriptor import FieldDescriptor
 
-from ctdbpy.api.client import ApiError, AsyncClient, Client, Credentials
+from ctdbpy.api.changes.streams import STREAMS_MAX
+from ctdbpy.api.client import ApiError, AsyncClient, Client, Credentials, Follower
 from ctdbpy.cli.ctdbctl import main
 from ctdbpy.client import grants
 from ctdbpy.client.commands import cluster, nodes
@@ -428,3 +429,14 @@ def test_a_second_server_leaves_the_first_its_socket(api: Api) -> None:
     )
     assert second.returncode == 1
     assert (api.daemon.base / "run/api.socket").exists()
+
+
+def test_streams_of_changes_need_credentials_and_are_forgotten_when_they_end(api: Api) -> None:
+    stranger = Follower([api.host], "/srv", credentials=Credentials(api.authority().certificate))
+    assert "without credentials" in next(iter(stranger)).reason
+    request = new_message("ChangesFollowRequest", path="/srv").SerializeToString()
+    with grpc.insecure_channel(api.unix) as channel:
+        for _ in range(STREAMS_MAX + 10):
+            stream = channel.unary_stream("/ctdbpy.api.v1.Changes/Follow")(request, timeout=LIMIT_S)
+            assert message_class("Notice").FromString(next(stream)).has_gap
+            stream.cancel()

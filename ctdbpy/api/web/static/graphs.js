@@ -40,7 +40,8 @@ export function showGraphs(nodes) {
   show(byId("legend"), h("ul", { class: "legend" }, nodes.map((node) =>
     h("li", { "data-key": node.node },
       h("button", { type: "button", "data-only": node.node, "aria-pressed": String(only === node.node), title: "Show only this node" },
-        h("span", { class: `swatch line${node.node % COLOURS}` }), nodeName(node))))));
+        h("span", { class: `swatch line${node.node % COLOURS}` }), nodeName(node))))),
+    samples.length ? h("p", { class: "note" }, `From ${clockOf(samples[0].ms)} to ${clockOf(samples.at(-1).ms)}.`) : null);
   show(byId("graphs"), GRAPHS.map((graph) => graphPart(graph, shown)));
 }
 
@@ -55,7 +56,7 @@ function graphPart(graph, nodes) {
   const at = samples[chosen] ?? samples.at(-1);
   const valueOf = (node) => at?.nodes[node.node]?.[graph.field];
   const named = nodes.length > TOLD_MAX ? [...nodes].sort((a, b) => (valueOf(b) ?? -1) - (valueOf(a) ?? -1)).slice(0, 3) : nodes;
-  const told = named.map((node) => `${nodeName(node)} ${graph.unit(valueOf(node))}`);
+  const told = named.map((node) => `${nodeName(node)} ${valueOf(node) === undefined ? "–" : graph.unit(valueOf(node))}`);
   return h("figure", { "data-key": graph.field },
     h("figcaption", {}, h("b", {}, graph.title), h("small", { title: "The top of the graph" }, highest ? graph.unit(top) : "")),
     h("div", { class: "plot" },

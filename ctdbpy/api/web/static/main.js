@@ -27,7 +27,8 @@ function withChanges(node) {
 function draw() {
   if (isDue) return;
   isDue = true;
-  requestAnimationFrame(() => {
+  // Not requestAnimationFrame: it pauses in a hidden tab, whose title has to show the verdict, too.
+  setTimeout(() => {
     isDue = false;
     if (!status) return;
     const shown = changes.size ? { ...status, nodes: status.nodes.map(withChanges) } : status;
