@@ -164,7 +164,7 @@ class History:
         reply = await daemon.control(Control.GET_NODE_NAMES)
         if reply.status == 0:
             named: Profiles = decode_reply(Control.GET_NODE_NAMES, reply.data)
-            self._names = {each.pnn: each.get("name") for each in named.entries}
+            self._names = {each.pnn: each.get("name") for each in named.entries if each.get("name")}
         return {node.pnn for node in nodemap.nodes if not node.flags & NodeFlag.DELETED}
 
     async def _other_nodes(self, daemon: Connection, nodes: set[int]) -> None:

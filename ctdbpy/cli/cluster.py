@@ -11,10 +11,11 @@ from ctdbpy.client.commands import cluster as commands
 from ctdbpy.client.commands.answers import record_of
 
 cluster = group(
-    "A new cluster; leader, recovery, lmasters, cluster lock, cluster key.",
+    "A new cluster; leader, recovery, lmasters, cluster lock, cluster key, sites.",
     "ctdbpy.cli.new_host",
     "ctdbpy.cli.cluster_init",
     "ctdbpy.cli.cluster_key",
+    "ctdbpy.cli.cluster_sites",
     aliases={"lock": "lock-status"},
 )
 

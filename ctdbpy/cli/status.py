@@ -60,12 +60,14 @@ def _reason(row: dict[str, Any]) -> str | None:
 
 def nodes_text(rows: list[dict[str, Any]]) -> str:
     """Nodes as a table."""
+    has_sites = any(row["site"] for row in rows)
     has_links = any(row["link"] not in (None, PLAIN) for row in rows)
     shown = [
         {
             "node": f"{row['pnn']}{'*' if row['this_node'] else ''}",
             **({"name": row["name"]} if "name" in row else {}),
             "address": row["address"],
+            **({"site": row["site"]} if has_sites else {}),
             "state": row["state"],
             "role": "leader" if row["is_leader"] else None,
             **({"link": row["link"]} if has_links else {}),

@@ -115,7 +115,8 @@ def _why_text(answer: _Answer) -> str:
     for node in answer["nodes"]:
         own = " (this node)" if node["this_node"] else ""
         link = f", {node['link']} link" if node["link"] else ""
-        lines.append(f"node {node['pnn']} {node['address']}{own}: {node['state']}{link}")
+        site = f" at {node['site']}" if node["site"] else ""
+        lines.append(f"node {node['pnn']} {node['address']}{site}{own}: {node['state']}{link}")
         lines += [
             f"    {reason['what']} since {local(reason['since'])}: {reason['reason']}"
             for reason in node["reasons"]

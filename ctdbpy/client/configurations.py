@@ -167,7 +167,7 @@ def _named_differences(facts: Mapping[int, Mapping[str, str]], what: str) -> Ite
 def _addresses(running: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]:
     """Public addresses with different prefix lengths, that are also private, or that fit on one node only."""
     private = {
-        value: name.removeprefix(NODE)
+        value.split(" ")[0]: name.removeprefix(NODE)
         for facts in running.values()
         for name, value in facts.items()
         if name.startswith(NODE)

@@ -13,12 +13,22 @@ from ctdbpy.wire.structures import NodeMap, Profiles
 
 
 def node_names(connection: Connection) -> dict[int, str]:
-    """Node names by pnn, as this node's daemon knows them. A node without a name has ""."""
+    """Node names by pnn, as this node's daemon knows them. Nodes without a name are missing."""
+    return node_texts(connection, "name")
+
+
+def node_sites(connection: Connection) -> dict[int, str]:
+    """The site of each node by pnn. It is empty in a cluster at one place."""
+    return node_texts(connection, "site")
+
+
+def node_texts(connection: Connection, field: str) -> dict[int, str]:
+    """One field of the answer to GET_NODE_NAMES, by pnn. Nodes without it are missing."""
     reply = connection.control(Control.GET_NODE_NAMES)
     if reply.status != 0:
         return {}
     found: Profiles = decode_reply(Control.GET_NODE_NAMES, reply.data)
-    return {each.pnn: each.get("name") for each in found.entries if each.get("name")}
+    return {each.pnn: each.get(field) for each in found.entries if each.get(field)}
 
 
 def find_node(connection: Connection, name: str) -> int:

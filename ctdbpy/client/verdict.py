@@ -23,6 +23,8 @@ TROUBLE: Final = "trouble"
 FAILING: Final = "recoveries fail"
 #: Part of a node's text if it cannot lead for lack of the lock.
 NO_LOCK: Final = "cannot take cluster lock"
+#: Part of a remote node's text if it reaches no node of the main site.
+CUT_OFF: Final = "cut off from the main site"
 
 
 class Level(IntEnum):
@@ -162,7 +164,8 @@ def _outage(sight: Sight) -> Iterator[Finding]:
             whys = ["no node leads"]
     # If the asked node itself is suspended, its own reason is the most precise.
     why = (still.get(sight.pnn) or whys)[0]
-    yield Finding(Level.ERROR, Cause.NO_SERVICE, f"no node serves: {why}", _repair(sight, why))
+    where = " here" if CUT_OFF in why else ""
+    yield Finding(Level.ERROR, Cause.NO_SERVICE, f"no node serves{where}: {why}", _repair(sight, why))
 
 
 def _addresses(sight: Sight) -> Iterator[Finding]:
@@ -316,6 +319,10 @@ _OF_FLAGS: Final = {
 #: Patterns in the texts of reasons, and how to repair what they name.
 _HINTS: Final = (
     (r"of \d+ nodes (is|are) up", "start ctdbpyd on the other nodes, or repair their network"),
+    (
+        CUT_OFF,
+        "repair the line; if the main site is lost for good, see 'ctdbctl cluster promote --help'",
+    ),
     (
         r"what nodes need to serve",
         "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",

@@ -38,6 +38,7 @@ class ClusterNode:
     tunables: tuple[tuple[str, int], ...] = ()
     #: What can switch it off, in the order in which it is tried.
     fences: Levels = ()
+    site: str = ""
     line: int = field(default=0, compare=False)
 
     @property
@@ -50,7 +51,8 @@ class ClusterNode:
 class ClusterAddress:
     """A public address. `nodes` are the numbers of the nodes that may host it, None for all.
 
-    home: The node on which the deterministic allocation places it.
+    home: The node on which the deterministic allocation places it. site: If it belongs to one, only nodes of
+    this site are among `nodes`.
     """
 
     address: str
@@ -58,6 +60,7 @@ class ClusterAddress:
     interfaces: tuple[str, ...]
     nodes: frozenset[int] | None = None
     home: int | None = None
+    site: str = ""
     line: int = field(default=0, compare=False)
 
     def is_for(self, number: int) -> bool:
@@ -77,7 +80,10 @@ class ScriptOption:
 
 @dataclass(frozen=True, slots=True)
 class ClusterFile:
-    """The whole file. `source` is its name in errors, `digest` identifies its text."""
+    """The whole file. `source` is its name in errors, `digest` identifies its text.
+
+    main_site: As written; "" if the file does not name it.
+    """
 
     source: str
     nodes: tuple[ClusterNode, ...]
@@ -85,6 +91,7 @@ class ClusterFile:
     settings: tuple[Given, ...] = ()
     tunables: tuple[tuple[str, int], ...] = ()
     services: tuple[ScriptOption, ...] = ()
+    main_site: str = ""
     digest: str = field(default="", compare=False)
 
     @property
@@ -92,10 +99,21 @@ class ClusterFile:
         """The cluster lock as written, "" for none."""
         return next((each.text for each in self.settings if each.option == "cluster lock"), "")
 
+    @property
+    def home_site(self) -> str:
+        """The main site, "" if nodes have none. Unless the file names it, it is that of the first node."""
+        live = sorted((node for node in self.nodes if not node.deleted), key=lambda node: node.number)
+        return self.main_site or next((node.site for node in live if node.site), "")
+
+    def at_site(self, site: str) -> frozenset[int]:
+        """The numbers of the nodes at this site."""
+        return frozenset(node.number for node in self.nodes if node.site == site and not node.deleted)
+
     def node_addresses(self) -> tuple[NodeAddress, ...]:
         """The nodes by number, as in a nodes file. Missing numbers become deleted nodes."""
         by_number = {node.number: node for node in self.nodes}
-        return tuple(_address(number, by_number.get(number)) for number in range(max(by_number) + 1))
+        main = self.home_site
+        return tuple(_address(number, by_number.get(number), main) for number in range(max(by_number) + 1))
 
     def node(self, number: int) -> ClusterNode | None:
         """The node with this number, None if there is none or it is deleted."""
@@ -103,7 +121,14 @@ class ClusterFile:
         return next(found, None)
 
 
-def _address(number: int, node: ClusterNode | None) -> NodeAddress:
+def _address(number: int, node: ClusterNode | None, main_site: str) -> NodeAddress:
     if node is None or node.deleted:
         return NodeAddress(number, DELETED_ADDRESS, deleted=True, line=node.line if node else 0)
-    return NodeAddress(number, node.address, line=node.line, name=node.name)
+    return NodeAddress(
+        number,
+        node.address,
+        line=node.line,
+        name=node.name,
+        site=node.site,
+        is_remote=node.site != main_site,
+    )

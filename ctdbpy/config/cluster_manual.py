@@ -19,6 +19,8 @@ KEYS: Final[Mapping[str, Mapping[str, str]]] = {
         "cluster lock": "A lock that only one side of a split cluster can hold: a file on the cluster file "
         "system, or !PROGRAM ARGUMENTS.",
         "quorum": "What a node needs in order to serve: auto, majority, lock or none.",
+        "main site": "The site whose nodes keep track of all records and may lead. If it is left out, it is "
+        "the site of the first node. Once the cluster has run, only ctdbctl cluster promote moves it.",
         "addresses": "List of the public addresses; see ADDRESSES.",
         "settings": "Options by section for all nodes; see ctdbpy.conf(5).",
         "tunables": "Tunables for all nodes, as NAME: NUMBER; see ctdbpy.conf(5).",
@@ -31,6 +33,7 @@ KEYS: Final[Mapping[str, Mapping[str, str]]] = {
         "name": "The node's name. It may be left out.",
         "address": "The node's private address. A host with this address is this node.",
         "deleted": "yes for a node that has been removed. Such an entry has only this key and the number.",
+        "site": "The place that the node is at, in a cluster over several; then every node has one.",
         "fence": "List of the devices that can switch the node off, in the order in which they are tried. A "
         "device has one of the keys ipmi, snmp, agent and command, and may have delay and timeout. Devices "
         "in a list of their own are used together.",
@@ -43,6 +46,7 @@ KEYS: Final[Mapping[str, Mapping[str, str]]] = {
         "nodes": "List of the nodes that may host the address, by number or name. If it is left out, any "
         "node may.",
         "home": "The node on which the deterministic allocation places the address.",
+        "site": "The site that the address belongs to. Only nodes there host it.",
     },
 }
 

@@ -51,9 +51,19 @@ DAEMONS_OWN: Final = frozenset(
 #: Version of the file format. Increase it if an existing key changes its meaning or a new key is required.
 VERSION: Final = 1
 
-_TOP: Final = ("version", "nodes", "cluster lock", "quorum", "addresses", "settings", "tunables", "services")
-_OF_NODE: Final = ("number", "name", "address", "deleted", "fence", "settings", "tunables")
-_OF_ADDRESS: Final = ("address", "interfaces", "nodes", "home")
+_TOP: Final = (
+    "version",
+    "nodes",
+    "cluster lock",
+    "quorum",
+    "main site",
+    "addresses",
+    "settings",
+    "tunables",
+    "services",
+)
+_OF_NODE: Final = ("number", "name", "address", "deleted", "site", "fence", "settings", "tunables")
+_OF_ADDRESS: Final = ("address", "interfaces", "nodes", "home", "site")
 _SECTIONS: Final = tuple(dict.fromkeys(row.section for row in SETTINGS))
 _OPTIONS: Final = {
     section: tuple(row.option for row in SETTINGS if row.section == section) for section in _SECTIONS
@@ -93,6 +103,7 @@ class _Reader(TreeReader):
         top = self._fields(tree, "the file", _TOP)
         self._check_version(top.get("version"))
         nodes = tuple(self._nodes(top.get("nodes"), tree.line))
+        self._check_sites(nodes)
         settings = [*self._top_settings(top), *self._settings(top.get("settings"))]
         return ClusterFile(
             source=self._source,
@@ -101,6 +112,7 @@ class _Reader(TreeReader):
             settings=tuple(settings),
             tunables=tuple(self._tunables(top.get("tunables"))),
             services=tuple(self._services(top.get("services"))),
+            main_site=self._known_site(top.get("main site"), "main site", nodes),
         )
 
     def problems(self) -> list[str]:
@@ -144,6 +156,29 @@ class _Reader(TreeReader):
                 "it names no node; list them under 'nodes', each with number and address",
             )
 
+    def _check_sites(self, nodes: tuple[ClusterNode, ...]) -> None:
+        """If one node has a site, all need one: otherwise nobody knows which are near each other."""
+        named = next((node for node in nodes if node.site), None)
+        for node in nodes if named is not None else ():
+            if not node.site and not node.deleted:
+                assert named is not None
+                self._say(
+                    node.line,
+                    f"{node.title} has no site, and {named.title} (line {named.line}) has one; "
+                    "write 'site:' and its name for every node",
+                )
+
+    def _known_site(self, tree: Tree | None, field: str, nodes: tuple[ClusterNode, ...]) -> str:
+        text = self._text(tree, field)
+        known = {node.site for node in nodes if node.site and not node.deleted}
+        if tree is None or text is None or text in known:
+            return text or ""
+        self._say(
+            tree.line,
+            f"no node is at site '{text}'{like(text, known) or '; each node names its own with site: NAME'}",
+        )
+        return ""
+
     def _once(self, seen: dict[str, int] | dict[int, int], key: object, line: int, what: str) -> None:
         table: dict[object, int] = seen  # type: ignore[assignment]
         if key in table:
@@ -164,13 +199,18 @@ class _Reader(TreeReader):
         deleted = self._boolean(fields.get("deleted"), "deleted")
         settings = tuple(self._settings(fields.get("settings")))
         tunables = tuple(self._tunables(fields.get("tunables")))
+        site = self._text(fields.get("site"), "site") or ""
+        if site and _NAME.fullmatch(site) is None:
+            self._say(
+                fields["site"].line, f"'{site}' is not a name: letters, digits, '-' and '.', not digits alone"
+            )
         fences = FenceReader(self._problems).levels(fields.get("fence"))
         address: str | None = DELETED_ADDRESS
         if not deleted:
             address = self._node_address(fields.get("address"), tree.line)
         if number is None or address is None:
             return None
-        return ClusterNode(number, address, name, deleted, settings, tunables, fences, tree.line)
+        return ClusterNode(number, address, name, deleted, settings, tunables, fences, site, tree.line)
 
     def _number(self, tree: Tree | None, line: int) -> int | None:
         if tree is None:
@@ -245,6 +285,14 @@ class _Reader(TreeReader):
             self._say(fields["interfaces"].line, problem or "it names no interface; write [NAME]")
             return None
         wanted = self._named_nodes(fields.get("nodes"), "nodes", nodes)
+        site = self._known_site(fields.get("site"), "site", nodes)
+        if site:
+            there = frozenset(node.number for node in nodes if node.site == site and not node.deleted)
+            if wanted is not None and not wanted <= there:
+                self._say(
+                    fields["nodes"].line, f"some of these nodes are not at site '{site}'; name only its own"
+                )
+            wanted = there if wanted is None else wanted & there
         homes = self._named_nodes(fields.get("home"), "home", nodes)
         if homes is not None and (len(homes) > 1 or (wanted is not None and not homes <= wanted)):
             self._say(
@@ -252,7 +300,7 @@ class _Reader(TreeReader):
             )
         if parsed is None or isinstance(parsed, str) or not interfaces:
             return None
-        return ClusterAddress(*parsed, interfaces, wanted, next(iter(homes or ()), None), tree.line)
+        return ClusterAddress(*parsed, interfaces, wanted, next(iter(homes or ()), None), site, tree.line)
 
     def _named_nodes(
         self, tree: Tree | None, field: str, nodes: tuple[ClusterNode, ...]

@@ -45,10 +45,12 @@ def _lines(file: ClusterFile) -> Iterator[str]:
     if at_top:
         yield ""
         yield from (f"{top[each.section, each.option]}: {_quoted(each.text)}" for each in at_top)
+    if file.main_site:
+        yield from ("", f"main site: {_quoted(file.main_site)}")
     if file.addresses:
         yield from ("", "addresses:")
         for address in file.addresses:
-            yield from _address(address)
+            yield from _address(address, file.at_site(address.site))
     settings = [given for given in file.settings if (given.section, given.option) not in top]
     if settings:
         yield from ("", "settings:", *_settings(settings, "  "))
@@ -63,6 +65,8 @@ def _node(node: ClusterNode) -> Iterator[str]:
     if node.name:
         yield f"    name: {_quoted(node.name)}"
     yield "    deleted: true" if node.deleted else f"    address: {_quoted(node.address)}"
+    if node.site:
+        yield f"    site: {_quoted(node.site)}"
     if node.fences:
         yield "    fence:"
         yield from (f"      - {_level(level)}" for level in node.fences)
@@ -92,10 +96,12 @@ def _device(device: FenceDevice) -> Iterator[str]:
         yield f"timeout: {device.timeout_s}"
 
 
-def _address(address: ClusterAddress) -> Iterator[str]:
+def _address(address: ClusterAddress, at_site: frozenset[int]) -> Iterator[str]:
     yield f"  - address: {_quoted(f'{address.address}/{address.prefix}')}"
     yield f"    interfaces: [{', '.join(map(_quoted, address.interfaces))}]"
-    if address.nodes is not None:
+    if address.site:
+        yield f"    site: {_quoted(address.site)}"
+    if address.nodes is not None and not (address.site and address.nodes == at_site):
         yield f"    nodes: [{', '.join(map(str, sorted(address.nodes)))}]"
     if address.home is not None:
         yield f"    home: {address.home}"

@@ -114,7 +114,13 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
     """The configuration of one node of a cluster file. Raises ConfigError."""
     settings = settings_for(file, node, paths.etc)
     nodes = file.node_addresses()
-    quorum = settings.quorum_for(sum(not each.deleted for each in nodes))
+    remote = sum(each.is_remote for each in nodes)
+    quorum = settings.quorum_for(sum(not each.deleted for each in nodes), remote)
+    if remote and quorum is Quorum.NONE:
+        raise ConfigError(
+            f"cannot load the settings: {file.source}: with 'quorum: none' both sites would serve when the "
+            "line between them is cut; remove it"
+        )
     if problem := cluster_fence_problem(file, node, settings, quorum):
         raise ConfigError(f"cannot load the settings: {file.source}:{problem}")
     return Configuration(
@@ -125,7 +131,7 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
         paths=paths.with_settings(settings),
         port=node_port(settings.port),
         quorum=quorum,
-        warnings=(*_unread(paths), *_unprotected(nodes, quorum)),
+        warnings=(*_unread(paths), *_unprotected(nodes, quorum), *_site_warnings(file, quorum)),
         script_options=file.services,
         home_nodes=tuple((each.address, each.home) for each in file.addresses if each.home is not None),
         fences=cluster_fences(file, settings),
@@ -279,6 +285,26 @@ def _unread(paths: Paths) -> Iterator[str]:
             f"'{paths.script_options}' overrides 'services' in '{paths.cluster}': "
             "take it over with 'ctdbctl config import', then move it away"
         )
+
+
+def _site_warnings(file: ClusterFile, quorum: Quorum) -> Iterator[str]:
+    """Warnings for clusters over several sites: what a cut line between them would stop, or move too far."""
+    main = file.at_site(file.home_site)
+    nodes = [node for node in file.nodes if not node.deleted]
+    if not file.home_site or len(main) == len(nodes):
+        return
+    if quorum is Quorum.MAJORITY and len(main) == 2:
+        yield (
+            f"{file.source}: the main site '{file.home_site}' stops if one of its two nodes fails, because "
+            "remote nodes count for no majority; give it a third node, or let a 'cluster lock' decide"
+        )
+    for address in file.addresses:
+        sites = {node.site for node in nodes if address.is_for(node.number)}
+        if len(sites) > 1:
+            yield (
+                f"{file.source}:{address.line}: '{address.address}' can move between the sites "
+                f"{', '.join(sorted(sites))}; if their networks differ, write 'site:' and the name of its own"
+            )
 
 
 def _unprotected(nodes: tuple[NodeAddress, ...], quorum: Quorum) -> list[str]:

@@ -10,6 +10,7 @@ from typing import Final
 from ctdbpy.config.configuration import Configuration
 from ctdbpy.config.fence_devices import levels_text
 from ctdbpy.config.loglevels import LOG_LEVELS
+from ctdbpy.config.nodes import NodeAddress
 from ctdbpy.config.settings import Settings
 from ctdbpy.config.table import SETTINGS
 from ctdbpy.config.values import Quorum
@@ -48,7 +49,7 @@ def facts_of(configuration: Configuration) -> dict[str, str]:
         if row.field not in _TOGETHER:
             facts[f"[{row.section}] {row.option}"] = setting_text(settings, row.field)
     for node in configuration.nodes:
-        facts[f"{NODE}{node.pnn}"] = "deleted" if node.deleted else node.address
+        facts[f"{NODE}{node.pnn}"] = "deleted" if node.deleted else _place_of(node)
     for each in configuration.public_addresses:
         facts[f"{ADDRESS}{each.address}"] = f"/{each.prefix} on {','.join(each.interfaces)}"
     for address, pnn in configuration.home_nodes:
@@ -64,6 +65,12 @@ def facts_of(configuration: Configuration) -> dict[str, str]:
     cluster = configuration.cluster
     facts[FILES] = "upstream's files" if cluster is None else f"cluster.yaml {cluster.digest}"
     return facts
+
+
+def _place_of(node: NodeAddress) -> str:
+    return node.address + (
+        f" at {'site' if node.is_remote else 'main site'} {node.site}" if node.site else ""
+    )
 
 
 def setting_text(settings: Settings, field: str) -> str:

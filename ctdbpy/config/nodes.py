@@ -33,6 +33,10 @@ class NodeAddress:
     """Its line in the file, 0 if there is none."""
     name: str = field(default="", compare=False)
     """Its name in the cluster file. The nodes file has no names."""
+    site: str = field(default="", compare=False)
+    """The site that it is at, according to the cluster file."""
+    is_remote: bool = field(default=False, compare=False)
+    """True if that is not the main site."""
     remark: str = field(default="", compare=False)
     """The text of a deleted node's line if it is not an address."""
 

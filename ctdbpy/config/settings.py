@@ -65,11 +65,14 @@ class Settings:
         """The cluster lock: a file, or `!` and a command. Uses the old setting if the new one is not set."""
         return (self.cluster_lock if self.cluster_lock is not None else self.recovery_lock) or None
 
-    def quorum_for(self, nodes: int) -> Quorum:
-        """The quorum for this number of nodes. AUTO: majority from three nodes up, else the lock if set."""
+    def quorum_for(self, nodes: int, remote: int = 0) -> Quorum:
+        """The quorum for this number of nodes. AUTO: majority from three nodes up, else the lock if set.
+
+        remote: How many of them are at remote sites. They do not count, and never go without a quorum.
+        """
         if self.quorum is not Quorum.AUTO:
             return self.quorum
-        if nodes >= 3:
+        if nodes - remote >= 3 or (remote and self.lock is None):
             return Quorum.MAJORITY
         return Quorum.LOCK if self.lock is not None else Quorum.NONE
 

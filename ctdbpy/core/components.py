@@ -29,10 +29,12 @@ from ctdbpy.core.leader.leader_loop import LeaderLoop
 from ctdbpy.core.leader.one_lock import OneLock
 from ctdbpy.core.leader.reachability import Reachability
 from ctdbpy.core.leader.recovery import Recovery
+from ctdbpy.core.leader.remote_nodes import RemoteNodes
 from ctdbpy.core.membership.agreements import Agreements
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.configuration import Configuration
 from ctdbpy.core.membership.decisions import Decisions
+from ctdbpy.core.membership.distances import Distances
 from ctdbpy.core.membership.farewell import Farewell
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.membership.keys import Keys
@@ -42,19 +44,22 @@ from ctdbpy.core.membership.reasons import SelfReports
 from ctdbpy.core.membership.refusals import Refusals
 from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.membership.serve_lease import ServeLease
+from ctdbpy.core.membership.sites import Sites
 from ctdbpy.core.memory import MemoryReport, report
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.attaches import Attaches
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.freezes import Freezes
 from ctdbpy.core.records.pushes import Pushes
+from ctdbpy.core.records.reclaims import Reclaims
+from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.records.seqnums import Seqnums
 from ctdbpy.core.records.traverses import Traverses
 from ctdbpy.core.records.vacuum import Vacuum
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.core.statistics import StatisticsCollector
-from ctdbpy.wire.constants import RunState
+from ctdbpy.wire.constants import INVALID_GENERATION, RunState
 
 
 class _Machine(Protocol):
@@ -90,7 +95,9 @@ class Components:
         self.freezes = Freezes(state, self.runner, self.jobs)
         self.attaches = Attaches(state, self.runner)
         self.pushes = Pushes(state, self.runner, self.jobs)
-        self.commits = Commits(state, self.runner, self.routing, self.jobs, self.pushes)
+        self.remote_commits = RemoteCommits(state, self.runner)
+        self.commits = Commits(state, self.runner, self.routing, self.jobs, self.pushes, self.remote_commits)
+        self.reclaims = Reclaims(state, self.runner, self.jobs)
         self.seqnums = Seqnums(state, self.routing)
         self.traverses = Traverses(state, self.routing, self.jobs)
         self.vacuum = Vacuum(state, self.runner, self.routing, self.jobs)
@@ -119,6 +126,13 @@ class Components:
         self.shared_disk = SharedDisk(state)
         self.agreeing = Agreeing(state, self.cluster_lock)
         self.fitness = Fitness(state, self.bans)
+        self.sites = Sites(state, self.agreements, self.serve_lease)
+        self.distances = Distances(state, self.runner, self.routing, self.flags)
+        self.remote_nodes = RemoteNodes(
+            state, self.runner, self.routing, self.jobs, self.remote_commits, self.takeovers.want
+        )
+        #: The cluster has remote nodes, or had some since this node started.
+        self._has_sites = False
         self.recovery = Recovery(
             state,
             self.runner,
@@ -129,6 +143,7 @@ class Components:
             self.fencing,
             self.agreeing,
             self.fitness,
+            self.remote_nodes,
         )
         self.reachability = Reachability(state, self.bans)
         self.leader_loop = LeaderLoop(
@@ -194,6 +209,8 @@ class Components:
         # First, because the node that takes over these addresses waits only briefly until they are dropped
         # here.
         self.addresses.settle()
+        if self._has_sites or self.state.sites.remote:
+            self._settle_sites()
         self.profiles.settle()
         self.keys.settle()
         if self.flags.left:
@@ -213,6 +230,9 @@ class Components:
         self.fencing.settle()
         self.shared_disk.settle()
         self.leader_loop.settle()
+        if self._has_sites:
+            # The leader may just have ended the leases of a remote node.
+            self.serve_lease.settle()
         self.attaches.settle()
         self.commits.settle()
         self.health.settle()
@@ -224,6 +244,16 @@ class Components:
         self.bans.settle()
         self.self_reports.settle()
         self.statistics_collector.note_timeouts(self.routing.timeouts, self.traverses.timeouts)
+
+    def _settle_sites(self) -> None:
+        self._has_sites = True
+        self.sites.settle()
+        if self.sites.is_outdated:
+            self.sites.is_outdated = False
+            self.freezes.invalidate()
+            for database in self.state.databases.values():
+                database.left_generation = INVALID_GENERATION
+        self.distances.settle()
 
     def memory(self) -> MemoryReport:
         """An estimate of the memory that this node's tables use."""

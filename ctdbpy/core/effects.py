@@ -339,6 +339,8 @@ class UpdateGuard:
     linked: Nodes to which the guard confirms that it hears them. It tells all others that they are left out.
     still: Every database of this node is frozen, and it has no public address.
     keeps: Public addresses need `needed` confirmations, but not the leader's.
+    far: Nodes of other sites: pnn, milliseconds of extra time, whether the node gets leases from this one.
+        Their confirmations do not count for `needed`.
     """
 
     needed: int
@@ -347,6 +349,7 @@ class UpdateGuard:
     still: bool
     generation: int
     keeps: bool = False
+    far: tuple[tuple[int, int, bool], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

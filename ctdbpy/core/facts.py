@@ -41,6 +41,28 @@ class Hearing:
 
 
 @dataclass(slots=True)
+class SiteFacts:
+    """What is special in a cluster over several sites. All is empty in a cluster at one place."""
+
+    #: The main site, and the nodes that are not there. They follow from the files and the agreement.
+    main: str = ""
+    remote: frozenset[int] = frozenset()
+    #: Remote nodes that take part in the present generation.
+    members: frozenset[int] = frozenset()
+    #: A generation, and the nodes that were shut out of it. Their volatile copies of it do not count.
+    shut_out: tuple[int, frozenset[int]] = (INVALID_GENERATION, frozenset())
+    #: By pnn, from `membership.distances`: the round trip, and how much longer than other nodes that node may
+    #: be silent.
+    round_trip_s: dict[int, float] = field(default_factory=dict)
+    extra_s: dict[int, float] = field(default_factory=dict)
+    #: On the leader, from `leader.remote_nodes`: remote nodes that get leases. By pnn: when the last lease
+    #: ends that this leader has given, and the last that an earlier leader may have given.
+    leased: set[int] = field(default_factory=set)
+    leased_until_s: dict[int, float] = field(default_factory=dict)
+    inherited_until_s: dict[int, float] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
 class LockFacts:
     """What this node sees of the cluster lock: see `wire.profiles`. `leader` changes it."""
 
@@ -104,6 +126,16 @@ class Membership:
         self.trusted_generations = {generation}
         self.may_serve = serving
         self.taken_in = taken_in
+
+    def admit(self, pnns: Iterable[int]) -> None:
+        """These remote nodes may serve, too."""
+        for pnn in pnns:
+            self.may_serve.add(pnn)
+            self.excluded_since_s.pop(pnn, None)
+
+    def dismiss(self, pnns: Iterable[int]) -> None:
+        """These remote nodes have certainly stopped."""
+        self.may_serve.difference_update(pnns)
 
     def distrust(self) -> None:
         """Other nodes may have recovered without this node: no copy here counts as current."""

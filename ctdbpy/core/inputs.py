@@ -180,12 +180,15 @@ class NodeAddress:
     """One line of the nodes file. Its position is the pnn; a commented line is a deleted node.
 
     name: What administrators call the node, "" if it has no name.
+    site: Where it is, "" in a cluster at one place. is_remote: That is not the main site of the files.
     """
 
     pnn: int
     address: str
     deleted: bool = False
     name: str = ""
+    site: str = ""
+    is_remote: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,7 @@ from ctdbpy.wire.srvids import (
     SRVID_REBALANCE_NODE,
     SRVID_RECOVERY_WANTED,
     SRVID_RELOAD_NODES,
+    SRVID_REMOTE_LOST,
     SRVID_TAKEOVER_RUN,
 )
 from ctdbpy.wire.structures import DisableMessage, NodeFlagChange, SrvidMessage
@@ -109,6 +110,10 @@ def _rebalance(components: Components, pnn: int) -> None:
         components.takeovers.rebalance(pnn)
 
 
+def _remote_lost(components: Components, pnn: int) -> None:
+    components.remote_nodes.lost(pnn, "its link to another member broke")
+
+
 def _answer(components: Components, message: DisableMessage, result: int) -> None:
     if message.srvid:
         components.state.send_message(message.pnn, message.srvid, I32.pack(result))
@@ -124,4 +129,5 @@ _TABLE: Final[dict[int, tuple[Codec[Any] | None, Callable[[Components, Any], Non
     SRVID_PUSH_NODE_FLAGS: (StructureCodec[Any](NodeFlagChange), _push_flags),
     SRVID_RELOAD_NODES: (None, _reload_nodes),
     SRVID_REBALANCE_NODE: (U32, _rebalance),
+    SRVID_REMOTE_LOST: (U32, _remote_lost),
 }

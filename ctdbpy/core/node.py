@@ -322,6 +322,7 @@ class Node:
         components.attaches.attach_found()
         messages.listen(components)
         components.traverses.begin()
+        components.remote_commits.begin()
         components.statistics_collector.begin()
         components.profiles.begin()
         components.self_reports.begin()

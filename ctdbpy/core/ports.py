@@ -26,6 +26,24 @@ class Records(Protocol):
     def set_nodes(self, flags: tuple[int, ...]) -> None:
         """Flags of each configured node, by pnn: for broadcasts, and to refuse calls while inactive."""
 
+    def set_far(self, pnns: tuple[int, ...]) -> None:
+        """These nodes are at another site. Only the lmaster of a record asks them for it."""
+
+    def commit_arrived(self, key: bytes) -> None:
+        """Call this once for each `CommitNotice`. Until then the record with this key does not move here."""
+
+    def shut_out(self, pnns: tuple[int, ...]) -> None:
+        """Exactly these nodes give and get no record any more."""
+
+    def reclaim(self, db_id: int, key: bytes) -> bool:
+        """As lmaster, become the dmaster of a record that a shut-out node has. False: try again."""
+
+    def repeat_calls(self) -> None:
+        """Start all calls again that wait for other nodes."""
+
+    def begin_anew(self) -> None:
+        """Forget all packets of other nodes and all delegations, as in a new generation."""
+
     def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
         """Tunables by name. The engine ignores those that it does not know."""
 

@@ -13,7 +13,7 @@ from enum import Enum
 from typing import Final
 
 from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage
-from ctdbpy.core.facts import Disk, Hearing, Lease, LockFacts, Membership
+from ctdbpy.core.facts import Disk, Hearing, Lease, LockFacts, Membership, SiteFacts
 from ctdbpy.core.inputs import NodeAddress, PeerState, PublicAddress
 from ctdbpy.core.node_history import NodeHistory
 from ctdbpy.core.ports import Records
@@ -121,6 +121,9 @@ class Peer:
     flags: NodeFlag
     capabilities: Capability = Capability.DEFAULT
     name: str = ""
+    site: str = ""
+    #: It is not at the main site. It is in no map, does not lead, and counts for no majority.
+    is_remote: bool = False
 
     @property
     def is_connected(self) -> bool:
@@ -204,6 +207,7 @@ class State:
         self.lock = LockFacts()
         self.disk = Disk()
         self.membership = Membership()
+        self.sites = SiteFacts()
         self.now_s = 0.0
         self.started_s = 0.0
         self.runstate = RunState.INIT
@@ -221,11 +225,14 @@ class State:
         self.unfit = ""
         self._set_nodes([self._peer(node) for node in config.nodes])
         #: What this node's files ask for. It applies only after all nodes have agreed on it.
-        self.wanted = Rule(config.quorum, self.lmasters)
+        self.wanted = Rule(config.quorum, _at_main_site(config.nodes))
         #: What nodes need in order to serve, and its quorum in one word. Until nodes have agreed on
         #: something, this is what the node's own files ask for.
         self.agreement = config.agreement or Agreement(0, self.wanted)
         self.quorum = self.agreement.quorum
+        #: The nodes as the files have them.
+        self.lines = config.nodes
+        self._place_nodes()
         #: On the leader: why it does not change the agreement to what its files ask for, "" if it has.
         self.agreement_waits = ""
         self.clients: dict[int, Client] = {}
@@ -313,7 +320,7 @@ class State:
         if self.quorum is Quorum.LOCK and self.wanted.quorum is not Quorum.LOCK and not self.cluster_lock:
             # Its files name no lock, so it could lead beside the node that holds the lock.
             return False
-        if not self.agreement.may_lead(self.pnn):
+        if self.own.is_remote or not self.agreement.may_lead(self.pnn):
             return False
         # With the lock as quorum, a node needs a lease only while another one leads. If no node leads, the
         # next holder of the lock needs none: it waits until the leases of the others have ended.
@@ -332,6 +339,14 @@ class State:
         """All configured nodes but this one."""
         return self._others
 
+    def main_others(self) -> tuple[Peer, ...]:
+        """All configured nodes of the main site but this one. Without sites, these are all others."""
+        return self._main_others
+
+    def main_active(self) -> list[int]:
+        """Active nodes of the main site: those that recover together."""
+        return [pnn for pnn in self._active if pnn not in self.sites.remote]
+
     def connected(self) -> list[int]:
         """Nodes that this one has a link to, and this node itself."""
         return [*self._connected]
@@ -341,9 +356,12 @@ class State:
         return [*self._active]
 
     def sharing(self) -> set[int]:
-        """Active nodes with records that count: not those that have connected since the last recovery."""
-        active = set(self.active())
-        return active & self.membership.taken_in or active
+        """Active nodes with records that count: not those that have connected since the last recovery.
+
+        Remote members count until the next recovery, even if they are lost: it may still get their records.
+        """
+        active = set(self.main_active())
+        return (active & self.membership.taken_in or active) | self.sites.members
 
     def members(self, destnode: int) -> list[int]:
         """The nodes that a destination means: a node's number, or a broadcast address."""
@@ -389,7 +407,19 @@ class State:
         if generation != INVALID_GENERATION:
             self.membership.last_generation = generation
         self.lmasters = lmasters
+        if self.sites.shut_out[1]:
+            self.records.shut_out(tuple(self.shut_out_now()))
         self.records.set_map(generation, lmasters)
+
+    def shut_out(self, pnns: frozenset[int]) -> None:
+        """The present generation goes on without these remote nodes, which have been members of it."""
+        self.sites.shut_out = (self.generation, pnns)
+        self.records.shut_out(tuple(sorted(pnns)))
+
+    def shut_out_now(self) -> frozenset[int]:
+        """The nodes that are shut out of the present generation."""
+        generation, pnns = self.sites.shut_out
+        return pnns if generation == self.generation else frozenset()
 
     def set_db_generation(self, database: Database, generation: int) -> None:
         """The database has taken part in the recovery of this generation."""
@@ -414,6 +444,7 @@ class State:
         """Follow this agreement from now on."""
         self.agreement = agreement
         self.quorum = agreement.quorum
+        self._place_nodes()
 
     def rebuild_nodes(self, nodes: tuple[NodeAddress, ...], quorum: Quorum) -> None:
         """Use a new nodes file, and keep what is known about nodes that are still in it."""
@@ -429,9 +460,9 @@ class State:
             rebuilt.append(old if keeps and old is not None else self._peer(line))
             rebuilt[-1].name = line.name
         self._set_nodes(rebuilt)
-        self.wanted = Rule(quorum, tuple(node.pnn for node in nodes if not node.deleted))
-        if not self.agreement.number:
-            self.agree(Agreement(0, self.wanted))
+        self.wanted = Rule(quorum, _at_main_site(nodes))
+        self.lines = nodes
+        self.agree(self.agreement if self.agreement.number else Agreement(0, self.wanted))
         self.records.set_nodes(tuple(int(each.flags) for each in self.nodes))
 
     # -- effects of the current step ------------------------------------------------------------
@@ -495,10 +526,34 @@ class State:
         self._others = tuple(
             node for node in self.nodes if node.pnn != own and not node.flags & NodeFlag.DELETED
         )
+        self._main_others = tuple(node for node in self._others if not node.is_remote)
         self._connected = tuple(node.pnn for node in self.nodes if node.is_connected)
         self._active = tuple(node.pnn for node in self.nodes if node.is_active)
         #: The other nodes to which this one has a link.
         self.linked = frozenset(self._connected) - {own}
+
+    def _place_nodes(self) -> None:
+        """Find the main site: where the agreed nodes are. Only if that is unclear, the files decide.
+
+        A node that still counts for the agreement is not remote yet, wherever it is.
+        """
+        lines = [line for line in self.lines if not line.deleted]
+        agreed = {line.site for line in lines if line.pnn in self.agreement.rule.members}
+        main = agreed.pop() if len(agreed) == 1 else next(line.site for line in lines if not line.is_remote)
+        self.wanted = Rule(self.wanted.quorum, tuple(line.pnn for line in lines if line.site == main))
+        counted = {pnn for rule in (self.wanted, *self.agreement.rules) for pnn in rule.members}
+        for line in lines:
+            node, is_remote = self.nodes[line.pnn], line.pnn not in counted
+            node.site = line.site
+            if node.is_remote != is_remote:
+                node.is_remote = is_remote
+                node.capabilities = Capability(0) if is_remote else Capability.DEFAULT
+                if line.pnn == self.pnn:
+                    self.capabilities = node.capabilities & self.config.capabilities
+        self.sites.main = main
+        self.sites.remote = frozenset(node.pnn for node in self.nodes if node.is_remote)
+        self.sites.members &= self.sites.remote
+        self._sort_nodes()
 
     def _peer(self, node: NodeAddress) -> Peer:
         if node.deleted:
@@ -517,3 +572,12 @@ class State:
         """A node that has not been heard for this time is silent, and its lease has certainly ended."""
         # A little more than the guard's limit, for the guard's ticks and for messages under way.
         return self.tunables.heartbeat_interval * self.tunables.heartbeat_limit / 1000 + 0.02
+
+    def remote_lease_s(self, pnn: int) -> float:
+        """On the leader: for how many seconds a remote node that gets no more leases may still serve."""
+        own_s = 0.0 if self.hearing.peers.get(pnn) in DEAD else self.sites.leased_until_s.get(pnn, 0.0)
+        return max(own_s, self.sites.inherited_until_s.get(pnn, 0.0), self.now_s) - self.now_s
+
+
+def _at_main_site(nodes: tuple[NodeAddress, ...]) -> tuple[int, ...]:
+    return tuple(node.pnn for node in nodes if not node.deleted and not node.is_remote)

@@ -89,7 +89,9 @@ class ConfigurationFiles:
         found = self._cluster()
         self._nodes = load_nodes(self._running.paths.nodes) if found is None else found.nodes
         settings = self._running.settings if found is None else found.settings
-        quorum = settings.quorum_for(sum(not node.deleted for node in self._nodes))
+        quorum = settings.quorum_for(
+            sum(not node.deleted for node in self._nodes), sum(node.is_remote for node in self._nodes)
+        )
         return core_nodes(self._nodes), Quorum(quorum.value)
 
     def fences(self) -> dict[int, Levels]:
@@ -139,7 +141,10 @@ class ConfigurationFiles:
         """Report how the node would run with its files or with the given text. Store the text if asked."""
         now = replace(
             self._running,
-            nodes=tuple(NodeAddress(each.pnn, each.address, each.deleted) for each in look.nodes),
+            nodes=tuple(
+                NodeAddress(each.pnn, each.address, each.deleted, site=each.site, is_remote=each.is_remote)
+                for each in look.nodes
+            ),
             public_addresses=tuple(
                 PublicAddress(each.address, each.prefix, each.interfaces) for each in look.public_addresses
             ),
@@ -318,7 +323,10 @@ def offer_script_options(paths: Paths, configuration: Configuration) -> None:
 
 def core_nodes(nodes: Iterable[NodeAddress]) -> tuple[inputs.NodeAddress, ...]:
     """Convert nodes to the core's type."""
-    return tuple(inputs.NodeAddress(node.pnn, node.address, node.deleted, node.name) for node in nodes)
+    return tuple(
+        inputs.NodeAddress(node.pnn, node.address, node.deleted, node.name, node.site, node.is_remote)
+        for node in nodes
+    )
 
 
 def core_public(addresses: Iterable[PublicAddress]) -> tuple[inputs.PublicAddress, ...]:

@@ -309,9 +309,10 @@ class Guard:
 
     def _tell(self) -> bytes:
         told = self._told
-        return orders.pack_tell(
+        tell = orders.pack_tell(
             told.needed, told.leader, told.linked, told.still, told.generation, told.keeps
         )
+        return orders.pack_far(told.far) + tell
 
     def _send(self, data: bytes) -> None:
         if self._process is None:

@@ -46,6 +46,7 @@ cdef enum:
     ORDER_TELL = 4
     ORDER_CARRIED = 5
     ORDER_KEYS = 6
+    ORDER_FAR = 7
     CARRY = 0xFE
     # Room for the longest order: 256 peers of 24 bytes.
     ORDER_BYTES = 16384
@@ -354,6 +355,8 @@ cdef class Loop:
             # If this fails, `Heartbeats.can_sign` has told why when the guard began.
             self.heartbeats.c_set_keys(<const KeyEntry *>(order + 8), <uint32_t>((n - 8) // sizeof(KeyEntry)),
                                        numbers[1] != 0)
+        elif n >= 4 and numbers[0] == ORDER_FAR:
+            self.heartbeats.c_set_far(numbers + 1, <uint32_t>((n - 4) // 12))
         elif n >= 8 and numbers[0] == ORDER_CARRIED:
             self.heartbeats.c_receive(clock_us(), numbers[1], order + 8, n - 8, True)
         else:

@@ -33,7 +33,10 @@ def _up(arguments: argparse.Namespace) -> int:
     lab = Lab(arguments.name, arguments.nodes, arguments.clients, stays_up=True)
     cluster = None
     if arguments.flavour != "none":
-        cluster = services.Cluster(lab, arguments.flavour, fencing=arguments.fencing, priority=True)
+        remote = lab.nodes[max(len(lab.nodes) - arguments.remote, 1) :]
+        cluster = services.Cluster(
+            lab, arguments.flavour, fencing=arguments.fencing, priority=True, remote=remote
+        )
     elif arguments.fencing:
         raise LabError("cannot fence bare hosts: only the cluster daemon can do that; add --flavour ctdbpy")
     lab.up()
@@ -135,6 +138,9 @@ def _parser() -> argparse.ArgumentParser:
         choices=[*services.FLAVOURS, "none"],
         default="none",
         help="which cluster daemon to run (default: %(default)s, that is bare hosts)",
+    )
+    up.add_argument(
+        "--remote", type=int, default=0, metavar="N", help="the last N nodes are at a remote site"
     )
     up.add_argument("--fencing", action="store_true", help="switch a lost node off before the others go on")
     sh = add("sh", _sh, "run a command on a host, or a shell")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A long line between some hosts of a lab and all others: it takes time, and loses some of what it carries.
+"""A long line between some hosts of a lab and all others: it takes time, and loses some of its packets.
 
 The hosts at the far end share a bridge. A process carries frames between that bridge and the lab's own one.
 It works in user space, because the kernels of many test machines have no netem. If the process ends, the line
@@ -21,6 +21,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 from random import Random
 from typing import IO, Final
 
@@ -170,8 +171,11 @@ class _Way:
 def main() -> None:
     """Carry frames between two new devices until stdin ends. Each line on stdin is a new distance."""
     near, far = (_open_device(name) for name in sys.argv[1:])
-    with contextlib.suppress(PermissionError):
+    with contextlib.suppress(OSError):
         os.setpriority(os.PRIO_PROCESS, 0, _NICENESS)
+        # Where the kernel shares processors by session, niceness counts only within one.
+        os.setsid()
+        Path("/proc/self/autogroup").write_text(str(_NICENESS), encoding="ascii")
     random = Random()
     distance = _read_distance(sys.stdin.buffer)
     if distance is None:

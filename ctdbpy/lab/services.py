@@ -6,7 +6,9 @@ Both flavours read the same files in /etc/ctdb, and both answer Debian's `ctdb` 
 
 from __future__ import annotations
 
+import configparser
 import functools
+import json
 import shlex
 import shutil
 import subprocess
@@ -39,6 +41,7 @@ class Cluster:
     - members: only this many hosts are nodes. The others are configured, and can join later.
     - environ: for the daemon.
     - secure: all nodes have a cluster key, and refuse plain links.
+    - remote: these hosts are at the site `branch`, all others at `home`. `Lab.delay` makes the distance.
     - priority: the daemons run before everything else on this machine, as they do for users. Most tests go
       without, because several clusters share a test machine.
     """
@@ -60,6 +63,7 @@ class Cluster:
         environ: Mapping[str, str] | None = None,
         priority: bool = False,
         secure: bool = False,
+        remote: Sequence[str] = (),
     ) -> None:
         if flavour not in FLAVOURS:
             raise LabError(
@@ -82,6 +86,7 @@ class Cluster:
         self._cluster_lock = cluster_lock
         self._fencing = fencing
         self._secure = secure
+        self._remote = list(remote)
         self._priority = priority and _may_take_priority()
         self._packages: dict[str, str] = {}
         self._daemons: dict[str, HostProcess] = {}
@@ -99,10 +104,12 @@ class Cluster:
         for host in self.lab.nodes:
             etc = self.lab.path(host, "/etc/ctdb")
             etc.mkdir(exist_ok=True)
-            (etc / "ctdb.conf").write_text(self._configuration(), encoding="ascii")
+            (etc / "ctdb.conf").write_text(self._configuration(host), encoding="ascii")
             (etc / "nodes").write_text(nodes, encoding="ascii")
             (etc / "public_addresses").write_text(addresses, encoding="ascii")
             (etc / "ctdb.tunables").write_text(tunables, encoding="ascii")
+            if self._remote and self.flavour == "ctdbpy":
+                self._write_cluster_file(host)
             if self._secure:
                 self._make_key(host)
             if not self._events:
@@ -110,6 +117,31 @@ class Cluster:
                     script.unlink()
             if self._scripts:
                 self._install_scripts(etc)
+
+    def _write_cluster_file(self, host: str) -> None:
+        """Convert the files in /etc/ctdb, which know no sites, into a cluster file with them."""
+        sections = configparser.ConfigParser(interpolation=None)
+        sections.read_string(self._configuration())
+        settings = {name: dict(sections[name]) for name in sections.sections()}
+        whole = {
+            "nodes": [
+                {
+                    "number": number,
+                    "address": self.lab.address(node, "private"),
+                    "site": "branch" if node in self._remote else "home",
+                }
+                for number, node in enumerate(self.hosts)
+            ],
+            "main site": "home",
+            "cluster lock": settings.get("cluster", {}).pop("cluster lock", ""),
+            "addresses": [{"address": each, "interfaces": ["pub0"]} for each in self._public_addresses],
+            "settings": {name: options for name, options in settings.items() if options},
+            "tunables": self._tunables,
+        }
+        own = self.lab.path(host, "/etc/ctdbpy/cluster.yaml")
+        own.parent.mkdir(exist_ok=True)
+        lines = (f"{key}: {json.dumps(value)}\n" for key, value in whole.items() if value)
+        own.write_text("".join(lines), encoding="ascii")
 
     def _make_key(self, host: str) -> None:
         key = self.lab.path(host, "/etc/ctdbpy/cluster.key")
@@ -255,8 +287,12 @@ class Cluster:
         package = self._packages.get(host) or str(Path(__file__).resolve().parents[2])
         return [sys.executable, "-m", "ctdbpy.daemon"], {"PYTHONPATH": package, **self._environ}
 
-    def _configuration(self) -> str:
+    def _configuration(self, host: str = "") -> str:
         cluster = "cluster lock = /cluster/.ctdb/lock\n" if self._cluster_lock else ""
+        legacy = "" if self._priority else "realtime scheduling = false\n"
+        if host in self._remote:
+            cluster += "leader capability = false\n"
+            legacy += "lmaster capability = false\n"
         if self._fencing:
             cluster += f"fence command = {sys.executable} -IS {power.__file__}\n"
         if self._secure:
@@ -264,7 +300,7 @@ class Cluster:
         return (
             f"[logging]\nlocation = file:{DAEMON_LOG}\nlog level = {self._log_level}\n"
             + (f"[cluster]\n{cluster}" if cluster else "")
-            + ("" if self._priority else "[legacy]\nrealtime scheduling = false\n")
+            + (f"[legacy]\n{legacy}" if legacy else "")
         )
 
     def _noted_pid(self, host: str) -> int | None:

@@ -23,6 +23,11 @@ cdef struct Peer:
     cbool linked
     # This node has declared it silent, and confirms nothing to it until it has a new link.
     cbool counted_out
+    # It is at another site: it has this much more time before it counts as silent, and longer leases. Its
+    # confirmations count for no majority.
+    int64_t extra_us
+    # Confirmations of its heartbeats give it no lease.
+    cbool is_unleased
     # -- what its heartbeats say
     # It has a guard: a heartbeat from it was heard, and no good-bye since.
     cbool guarded
@@ -147,6 +152,8 @@ cdef class Heartbeats:
     cdef void c_set_peer(self, uint32_t pnn, cbool used) noexcept nogil
     cdef void c_set_limits(self, int64_t interval_us, uint32_t limit, int64_t stall_us,
                            int64_t unguarded_us) noexcept nogil
+    cdef void c_set_far(self, const uint32_t *rows, uint32_t count) noexcept nogil
+    cdef int64_t extra_beat_us(self, const Peer *peer) noexcept nogil
     cdef void c_guarded(self, uint32_t pnn) noexcept nogil
     cdef void c_tell(self, uint32_t needed, uint32_t leader, const uint32_t *linked, uint32_t count, cbool still,
                      uint32_t generation, cbool keeps) noexcept nogil

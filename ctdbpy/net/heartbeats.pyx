@@ -85,6 +85,9 @@ cdef enum:
     UNANSWERED_EACH = 10
     # The longest lease that is accepted from another node.
     PROMISE_MS_MAX = 600000
+    # A node at another site gets this many heartbeats in an interval. Its lease is then renewed sooner, and
+    # outlasts many lost datagrams.
+    FAR_BEATS = 3
 
 cdef int64_t NEVER_US = 0x7FFFFFFFFFFFFFFF
 cdef int64_t AGE_NEVER = 0xFFFFFFFF
@@ -160,6 +163,15 @@ cdef class Heartbeats:
         """Name nodes that an earlier guard of this daemon heard: their links alone are no confirmation."""
         for pnn in pnns:
             self.c_guarded(pnn)
+
+    def set_far(self, tuple rows):
+        """Name all nodes of other sites: (pnn, milliseconds of extra time, whether it gets leases)."""
+        cdef uint32_t numbers[3 * PEERS]
+        cdef uint32_t count = 0
+        for row in rows[:PEERS]:
+            numbers[3 * count], numbers[3 * count + 1], numbers[3 * count + 2] = row
+            count += 1
+        self.c_set_far(numbers, count)
 
     def set_limits(self, int64_t interval_us, uint32_t limit, int64_t stall_us, int64_t unguarded_us=60000000):
         """Set the interval of heartbeats, and the limits for silence and for a stalled daemon.
@@ -290,6 +302,17 @@ cdef class Heartbeats:
         peer.used = used
         if used and pnn >= self.highest:
             self.highest = pnn + 1
+        self.due_us = 0
+
+    cdef void c_set_far(self, const uint32_t *rows, uint32_t count) noexcept nogil:
+        cdef uint32_t i
+        for i in range(self.highest):
+            self.peers[i].extra_us = 0
+            self.peers[i].is_unleased = False
+        for i in range(count):
+            if rows[3 * i] < PEERS:
+                self.peers[rows[3 * i]].extra_us = <int64_t>rows[3 * i + 1] * 1000
+                self.peers[rows[3 * i]].is_unleased = not rows[3 * i + 2]
         self.due_us = 0
 
     cdef void c_guarded(self, uint32_t pnn) noexcept nogil:
@@ -433,7 +456,7 @@ cdef class Heartbeats:
     cdef void look_at(self, uint32_t pnn, int64_t now_us) noexcept nogil:
         """Check whether a node has become silent, or was never heard although it is linked."""
         cdef Peer *peer = &self.peers[pnn]
-        cdef int64_t patience_us = self.patience(now_us)
+        cdef int64_t patience_us = self.patience(now_us) + peer.extra_us
         if peer.guarded and peer.heard_us == 0:
             peer.heard_us = now_us
         if peer.linked and peer.linked_us == 0:
@@ -441,6 +464,8 @@ cdef class Heartbeats:
         if peer.linked and not peer.is_asked and self.is_unconfirmed(peer, now_us):
             # Ask early enough for an answer before the lease ends.
             peer.is_asked = True
+            peer.is_owed = True
+        if now_us >= self.extra_beat_us(peer):
             peer.is_owed = True
         self.look_at_port(pnn, now_us)
         if SIGHT_LIVE <= peer.sight <= SIGHT_STALLED:
@@ -476,9 +501,16 @@ cdef class Heartbeats:
             notice.pnn = pnn
             notice.first = is_blocked
 
+    cdef int64_t extra_beat_us(self, const Peer *peer) noexcept nogil:
+        """When a node at another site gets a heartbeat between the usual ones."""
+        if peer.extra_us == 0 or not peer.linked or peer.is_owed:
+            return NEVER_US
+        # The confirmation has to be back before the ring forgets when the heartbeat was sent.
+        return peer.sent_us[peer.sent % RING] + max(self.interval_us // FAR_BEATS + 1000, 4 * peer.extra_us // RING)
+
     cdef cbool is_unconfirmed(self, const Peer *peer, int64_t now_us) noexcept nogil:
         """True if a node's last confirmation is so old that the next one seems to be lost."""
-        return now_us - max(peer.confirmed_us, peer.linked_us) >= self.ask_us
+        return now_us - max(peer.confirmed_us, peer.linked_us) >= self.ask_us + peer.extra_us
 
     cdef void set_due(self, int64_t now_us) noexcept nogil:
         """Compute the time at which `c_tick` has something to do next."""
@@ -500,9 +532,11 @@ cdef class Heartbeats:
             if peer.is_owed:
                 due_us = min(due_us, peer.sent_us[peer.sent % RING] + ANSWER_US)
             if peer.linked and not peer.is_asked:
-                due_us = min(due_us, max(peer.confirmed_us, peer.linked_us) + self.ask_us)
+                due_us = min(due_us, max(peer.confirmed_us, peer.linked_us) + self.ask_us + peer.extra_us)
+            due_us = min(due_us, self.extra_beat_us(peer))
             if SIGHT_LIVE <= peer.sight <= SIGHT_STALLED:
-                due_us = min(due_us, max(peer.heard_us + patience_us, self.resumed_us + 2 * self.interval_us))
+                due_us = min(due_us, max(peer.heard_us + patience_us + peer.extra_us,
+                                         self.resumed_us + 2 * self.interval_us))
         self.due_us = due_us
 
     # -- datagrams -------------------------------------------------------------------------
@@ -545,7 +579,8 @@ cdef class Heartbeats:
         datagram.version = VERSION
         datagram.sender = <uint16_t>self.pnn
         datagram.target = <uint16_t>pnn
-        datagram.lease_ms = <uint32_t>(self.interval_us * (self.limit - 1) // 1000)
+        if not peer.is_unleased:
+            datagram.lease_ms = <uint32_t>((self.interval_us * (self.limit - 1) + peer.extra_us) // 1000)
         datagram.boot = self.boot
         datagram.sequence = peer.sent
         datagram.generation = self.generation
@@ -738,11 +773,11 @@ cdef class Heartbeats:
     cdef int64_t lease(self, const Peer *peer, int64_t now_us) noexcept nogil:
         """Time at which the lease from a node ends; 0 if there is none.
 
-        A node without a guard gives a lease as long as it is linked.
+        A node without a guard gives a lease as long as it is linked. Nodes of other sites all have guards.
         """
         if not peer.used or not peer.linked:
             return 0
-        if self.is_unguarded(peer, now_us):
+        if peer.extra_us == 0 and self.is_unguarded(peer, now_us):
             return now_us + self.interval_us * (self.limit - 1)
         return peer.lease_us
 
@@ -763,7 +798,7 @@ cdef class Heartbeats:
         else:
             if self.needed > 0:
                 for i in range(self.highest):
-                    if self.peers[i].used and self.peers[i].linked:
+                    if self.peers[i].used and self.peers[i].linked and self.peers[i].extra_us == 0:
                         self.leases[count] = self.lease(&self.peers[i], now_us)
                         count += 1
                 if self.needed > count:

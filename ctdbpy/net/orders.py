@@ -32,7 +32,7 @@ _CARRY: Final = b"\xfe"
 _CARRIED: Final = struct.Struct("<B3xI")
 _REALTIME, _CARRIES = 1, 2
 
-PEERS, GUARDED, LIMITS, TELL, CARRIED, KEYS = 1, 2, 3, 4, 5, 6
+PEERS, GUARDED, LIMITS, TELL, CARRIED, KEYS, FAR = 1, 2, 3, 4, 5, 6, 7
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +102,11 @@ def pack_tell(
     """Order: call `Heartbeats.tell`."""
     head = _TELL.pack(TELL, needed, leader, generation, still | keeps << 1)
     return _frame(head + b"".join(_LENGTH.pack(pnn) for pnn in linked))
+
+
+def pack_far(rows: Iterable[tuple[int, int, bool]]) -> bytes:
+    """Order: call `Heartbeats.set_far`."""
+    return _frame(_LENGTH.pack(FAR) + b"".join(_LENGTH.pack(number) for row in rows for number in row))
 
 
 def pack_carried(carried: Carried) -> bytes:

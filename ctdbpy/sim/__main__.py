@@ -49,6 +49,9 @@ def main() -> int:
     parser.add_argument(
         "--bad", default="", choices=KINDS, help="the only fault: one node is bad in this way"
     )
+    parser.add_argument(
+        "--remote", type=int, default=0, help="nodes at another site, the last ones (default 0)"
+    )
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--trace", action="store_true", help="print what happened")
     parser.add_argument(
@@ -75,6 +78,7 @@ def main() -> int:
         bad=options.bad,
         watchdogs=options.watchdogs,
         disks=options.disks,
+        remote=options.remote,
     )
     if options.trace:
         return _report(_show(map(partial(runs.one, with_trace=True), wanted), len(wanted)))

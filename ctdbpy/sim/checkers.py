@@ -76,6 +76,15 @@ class Checker:
     def node_gone(self, node: SimNode) -> None:
         """A node has died or was stopped. Changes that only this node had are lost."""
 
+    def joined(self, node: SimNode) -> None:
+        """A remote node has begun to serve in the newest generation."""
+
+    def shut_out(self, node: SimNode) -> None:
+        """The main site begins to take back the records of a remote node, without a new generation."""
+
+    def began(self, node: SimNode, value: int) -> None:
+        """A client has the lock for a transaction, and has read that this one was the last."""
+
     def committed(self, node: SimNode, value: int) -> None:
         """A client on this node got the answer that its transaction is committed."""
 
@@ -121,7 +130,7 @@ class OneDmaster(Checker):
         node, db_id = change.node, change.db_id
         generation = node.node.state.databases[db_id].generation
         for other in self.history.nodes:
-            if other is node or not other.is_up:
+            if other is node or not other.is_up or self.history.shut_out & {node.pnn, other.pnn}:
                 continue
             database = other.node.state.databases.get(db_id)
             if database is None or database.generation != generation or database.freeze is not Freeze.THAWED:
@@ -186,6 +195,9 @@ class NoLostWrites(Checker):
         for db_id in {db_id for db_id, _ in self.least}:
             self._only(db_id, self._best_copies(node, db_id))
 
+    def shut_out(self, node: SimNode) -> None:
+        self.node_gone(node)
+
     def at_rest(self) -> None:
         for (db_id, key), least in self.least.items():
             counters = [
@@ -210,7 +222,7 @@ class NoLostWrites(Checker):
         found: list[tuple[int, SimNode]] = []
         for node in self.history.nodes:
             database = node.node.state.databases.get(db_id) if node.is_up else None
-            if node is without or database is None:
+            if node is without or database is None or node.pnn in self.history.shut_out:
                 continue
             if node.node.state.own.is_active and not database.is_invalid:
                 found.append((self.history.order(database.generation), node))
@@ -234,6 +246,8 @@ class RsnRises(Checker):
         self._last: dict[tuple[int, bytes], tuple[int, int, int]] = {}
 
     def changed(self, change: Change) -> None:
+        if change.node.pnn in self.history.shut_out:
+            return
         generation = change.node.node.state.databases[change.db_id].generation
         last = self._last.get((change.db_id, change.key))
         rsn = change.header.rsn
@@ -339,11 +353,14 @@ class MinorityStands(Checker):
             if last is not None and last[0] == node.life:
                 self._look(node, last[1])
 
+    def shut_out(self, node: SimNode) -> None:
+        self._left[node.pnn] = (node.life, node.ran_s)
+
     def changed(self, change: Change) -> None:
         node = change.node
         number = node.node.state.databases[change.db_id].generation
         newest = self.history.newest
-        if newest is not None and number == newest.number:
+        if newest is not None and number == newest.number and node.pnn not in self.history.shut_out:
             self._left.pop(node.pnn, None)
         self._changed[node.pnn] = (node.life, node.ran_s)
         if self._left:
@@ -369,7 +386,7 @@ class TransactionsLast(Checker):
         if node.quorum is Quorum.LOCK and self.history.is_excluded(node):
             return
         members = self.history.newest.members if self.history.newest else frozenset()
-        if node.quorum is Quorum.MAJORITY and len(members) * 2 <= len(self.history.present):
+        if node.quorum is Quorum.MAJORITY and len(members) * 2 <= len(self.history.main):
             # Stopped nodes made up the majority, or a node has just died. The others may then go on without
             # the nodes that have this transaction.
             return
@@ -378,7 +395,7 @@ class TransactionsLast(Checker):
     def recovered(self, generation: Generation) -> None:
         values = [persistent_value(node) for node in self.history.nodes if node.pnn in generation.members]
         leader = self.history.nodes[generation.leader]
-        if leader.quorum is Quorum.LOCK or len(generation.members) * 2 <= len(self.history.present):
+        if leader.quorum is Quorum.LOCK or len(generation.members) * 2 <= len(self.history.main):
             # With a cluster lock, or if stopped nodes are witnesses, members may have missed transactions.
             self.acknowledged = min(self.acknowledged, max(values, default=0))
         if values and min(values) < self.acknowledged:
@@ -425,7 +442,8 @@ class ComesToRest(Checker):
                 found.append(f"n{node.pnn} is {state.runstate.name}, {state.recmode.name}")
             if state.lease.suspended:
                 found.append(f"n{node.pnn} is suspended: {state.lease.suspended}")
-            if state.agreement.rules != (Rule(node.wanted_quorum, tuple(sorted({node.pnn, *node.peers}))),):
+            counted = {node.pnn, *node.peers} - {each.pnn for each in self.history.nodes if each.is_remote}
+            if state.agreement.rules != (Rule(node.wanted_quorum, tuple(sorted(counted))),):
                 found.append(
                     f"n{node.pnn} follows {state.agreement.text!r}, but its files ask for another quorum"
                 )
@@ -480,7 +498,7 @@ class OthersGoOn(Checker):
     def look(self, kind: str, bad: SimNode, seconds: float) -> None:
         """Check whether all nodes but the bad one serve. The result counts for the last `seconds`."""
         self._share = STOPPED_SHARES.get(kind, STOPPED_SHARE)
-        states = [node.node.state for node in self.history.nodes if node is not bad]
+        states = [node.node.state for node in self.history.nodes if node is not bad and not node.is_remote]
         self._looked_s += seconds
         if any(state.is_recovering or state.lease.suspended for state in states):
             self._stopped_s += seconds

@@ -33,6 +33,11 @@ COUNTER: Final = struct.Struct("=Q")
 OnChange = Callable[[SimNode, int, bytes, RecordHeader, int], None]
 
 
+def own_key(node: SimNode) -> bytes:
+    """The key of the record that only one client of this node changes."""
+    return f"own-{node.pnn}".encode()
+
+
 class Program(ABC):
     """A local program that is connected to its node's daemon and has one database attached."""
 

@@ -20,9 +20,10 @@ from ctdbpy.sim.checkers import (
     ComesToRest,
     NoLostWrites,
     OthersGoOn,
+    TransactionsLast,
     referee,
 )
-from ctdbpy.sim.clients import COUNTER, OWN_THINK_S, Client, Program
+from ctdbpy.sim.clients import COUNTER, OWN_THINK_S, Client, Program, own_key
 from ctdbpy.sim.disks import SharedDisk
 from ctdbpy.sim.faults import Faults
 from ctdbpy.sim.fence_checkers import fence_referee
@@ -33,7 +34,8 @@ from ctdbpy.sim.network import Network
 from ctdbpy.sim.node import SimNode
 from ctdbpy.sim.power import PowerSwitch
 from ctdbpy.sim.resizing import Administrator
-from ctdbpy.sim.transactions import Transactor, Turn
+from ctdbpy.sim.site_checkers import FreshTransactions, NeverOlder, ShutOutForGood
+from ctdbpy.sim.transactions import LockingTransactor, Transactor, Turn
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32
@@ -71,7 +73,7 @@ ODD_LIMIT_S: Final = 30.0
 #: (largest number of nodes, clients on each node): with more nodes each change takes longer to simulate.
 CLIENTS: Final = ((4, 3), (10_000, 2))
 #: Faults that lose no change. If a run has no others, every acknowledged change must survive.
-HARMLESS: Final = frozenset({"stop", "recover", "slow", "leave", "revive"})
+HARMLESS: Final = frozenset({"stop", "recover", "slow", "leave", "revive", "promote"})
 #: Most nodes on which programs commit transactions.
 TRANSACTORS_MAX: Final = 3
 #: Most nodes on which clients work at all.
@@ -97,6 +99,7 @@ class Cluster:
         resizing: bool = False,
         odd_locks: bool = False,
         is_patient: bool = False,
+        remote: int = 0,
     ) -> None:
         """Make the machines. `boot` starts the daemons.
 
@@ -110,13 +113,15 @@ class Cluster:
             disks: Nodes have a disk heartbeat. With `fencing`, lost nodes are first asked there to give up.
             resizing: Nodes are added and removed, and the quorum follows from their number.
             odd_locks: All nodes have a cluster lock, and at times some have a wrong one.
+            remote: So many nodes, the last ones, are at another site.
             is_patient: Bans and steps of recoveries may last as long as in production, see `PATIENT`.
         """
         self.world = World(seed)
         self.network = Network(self.world)
+        self.network.remote = frozenset(range(nodes - remote, nodes))
         self.lock = ClusterLock(self.world)
         self.lock.is_beside_majority = self.has_odd_locks = odd_locks
-        self.quorum = quorum or (Quorum.LOCK if nodes < 3 else Quorum.MAJORITY)
+        self.quorum = quorum or (Quorum.LOCK if nodes - remote < 3 else Quorum.MAJORITY)
         self.keys = [f"key-{number}".encode() for number in range(keys)]
         if clients is None:
             clients = next(number for limit, number in CLIENTS if nodes <= limit)
@@ -148,6 +153,13 @@ class Cluster:
             self._others,
             ClientsAnswered(self.history, self._programs),
         )
+        if remote:
+            lasting = next(each for each in self.checkers if isinstance(each, TransactionsLast))
+            self.checkers += (
+                NeverOlder(self.history, lasting),
+                FreshTransactions(self.history, lasting),
+                ShutOutForGood(self.history),
+            )
         # There are many changes, so only the checkers that use them are called.
         self._on_change = [each.changed for each in self.checkers if _listens(each, "changed")]
         if self.switch is not None:
@@ -205,7 +217,7 @@ class Cluster:
         if self.administrator is not None:
             self.administrator.finish()
         self.faults.mend()
-        if self.has_odd_locks and len(self.nodes) > 1:
+        if self.has_odd_locks and sum(not node.is_remote for node in self.nodes) > 1:
             self.come_to_rest()
             self._rest_without_one(self.lock.unmount)
         self.come_to_rest()
@@ -213,7 +225,8 @@ class Cluster:
         self.world.run(2.0)
         for program in self._programs:
             program.is_stopped = True
-        self.world.run(2.0)
+        # What is still on its way to another site may be lost several times.
+        self.world.run(8.0 if self.network.remote else 2.0)
         self.come_to_rest()
         for checker in self.checkers:
             checker.at_rest()
@@ -313,7 +326,9 @@ class Cluster:
 
     def start_programs(self) -> None:
         """Start clients on every node that serves and has none."""
-        for node in self.nodes[:BUSY_NODES_MAX]:
+        for node in self.nodes:
+            if node.pnn >= BUSY_NODES_MAX and node.pnn not in self.network.remote:
+                continue
             if not node.is_up or node.is_held:
                 continue
             state = node.node.state
@@ -322,12 +337,15 @@ class Cluster:
             if any(program.node is node and program.lives for program in self._programs):
                 continue
             # One client has its own record, as smbd has for each session. It never waits for another node.
-            own = [f"own-{node.pnn}".encode()]
+            own = [own_key(node)]
             self._programs.append(Client(self.world, node, DATABASE, own, self._changed, OWN_THINK_S))
             for _ in range(self._clients_per_node - 1):
                 self._programs.append(Client(self.world, node, DATABASE, self.keys, self._changed))
-            if node.pnn < TRANSACTORS_MAX:
-                self._programs.append(Transactor(self.world, node, PERSISTENT, self._turn, self._committed))
+            common = (self.world, node, PERSISTENT, self._turn, self._committed)
+            if self.network.remote:
+                self._programs.append(LockingTransactor(*common, self._transaction_began))
+            elif node.pnn < TRANSACTORS_MAX:
+                self._programs.append(Transactor(*common))
         self._programs[:] = [program for program in self._programs if program.lives]
 
     def end_programs(self, node: SimNode) -> None:
@@ -380,18 +398,52 @@ class Cluster:
 
     def _watch(self, node: SimNode) -> None:
         """A node boots: have it report its generations, and the contents that recoveries replace."""
-        node.records.on_generation = self._began
+        node.records.on_generation = partial(self._began, node)
+        node.records.on_shut_out = self._shut_out
+        self.history.shut_out.discard(node.pnn)
         node.workers.on_commit = partial(self._found, node)
 
-    def _began(self, generation: int, lmasters: tuple[int, ...]) -> None:
+    def _began(self, node: SimNode, generation: int, lmasters: tuple[int, ...]) -> None:
         if generation == INVALID_GENERATION or generation in self.history.generations:
             return
-        self.history.began(generation, lmasters)
+        began = self.history.began(generation, lmasters)
+        if node.node.state.sites.remote and node.node.state.leader < len(self.nodes):
+            self._look_at_remote_copies(began, self.nodes[node.node.state.leader])
         acts, self._in_recovery = self._in_recovery, []
         for act in acts:
             act()
 
+    def _look_at_remote_copies(self, generation: Generation, leader: SimNode) -> None:
+        """The records of remote nodes that have answered the leader count. With harmless faults, all do."""
+        fetched = leader.node.components.remote_nodes.fetched()
+        generation.fetched = frozenset(fetched)
+        for node in self.nodes:
+            database = node.node.state.databases.get(self._db_id) if node.is_up and node.is_remote else None
+            if database is None:
+                continue
+            counters = _counters(node.workers.content(self._db_id))
+            counts = node.pnn in fetched and self._db_id in fetched[node.pnn].copies
+            if counts and database.generation != INVALID_GENERATION:
+                copies = Copies(self.history.order(database.generation), generation.order, counters)
+                self.history.copies.setdefault((node.pnn, self._db_id), []).append(copies)
+            if self.history.keeps_all:
+                self.history.departed.append(counters)
+
+    def _shut_out(self, pnns: set[int]) -> None:
+        new = pnns - self.history.shut_out
+        self.history.shut_out |= new
+        for pnn in sorted(new):
+            if self.history.newest is not None:
+                self.history.newest.joined.discard(pnn)
+                self.history.newest.fetched -= {pnn}
+            for checker in self.checkers:
+                checker.shut_out(self.nodes[pnn])
+
     def _found(self, node: SimNode, db_id: int, before: Mapping[bytes, bytes]) -> None:
+        if db_id == self._db_id:
+            self.history.shut_out.discard(node.pnn)
+        if node.is_remote:
+            return
         newest = self.history.newest
         if db_id != self._db_id or (newest is not None and newest.number == node.node.state.generation):
             # This generation is in use already, and `_went_on` has noted what all members had before.
@@ -412,6 +464,9 @@ class Cluster:
         generation = self.history.began(number)
         if self.history.is_newer(number):
             self._went_on(number)
+        elif generation.leader == leader.pnn and self.network.remote:
+            # It has only taken back the records of remote nodes.
+            return
         generation.leader = leader.pnn
         for checker in self.checkers:
             checker.recovered(generation)
@@ -447,6 +502,8 @@ class Cluster:
 
         The latter happens when the next recovery has begun, but has not frozen the database yet.
         """
+        if node.is_remote:
+            return False
         database = node.node.state.databases.get(self._db_id)
         return number in (node.node.state.generation, database.generation if database else None)
 
@@ -456,9 +513,19 @@ class Cluster:
             number != self.history.newest.number and self.history.is_newer(number)
         ):
             self._went_on(number)
+        newest = self.history.newest
+        is_in = node.is_remote and node.pnn not in self.history.shut_out
+        if is_in and newest and newest.number == number and node.pnn not in newest.joined:
+            newest.joined.add(node.pnn)
+            for checker in self.checkers:
+                checker.joined(node)
         change = Change(node, db_id, key, header, counter)
         for hear in self._on_change:
             hear(change)
+
+    def _transaction_began(self, node: SimNode, value: int) -> None:
+        for checker in self.checkers:
+            checker.began(node, value)
 
     def _committed(self, node: SimNode, value: int) -> None:
         for checker in self.checkers:
@@ -490,6 +557,7 @@ def run(
     resizing: bool = False,
     odd_locks: bool = False,
     bad: str = "",
+    remote: int = 0,
 ) -> Cluster:
     """Do one whole run, with `only` these faults, or with one `bad` node.
 
@@ -506,6 +574,7 @@ def run(
         resizing=resizing,
         odd_locks=odd_locks,
         is_patient=bool(bad),
+        remote=remote,
     )
     cluster.boot()
     if bad:

@@ -15,6 +15,7 @@ from ctdbpy.net.heartbeats import Heartbeats
 from ctdbpy.sim import intruders
 from ctdbpy.sim.node import NEWER, VERSION, SimNode
 from ctdbpy.wire import packets
+from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader
@@ -72,10 +73,14 @@ ODD_LOCK_FAULTS: Final = (
     ("unmount", 8),
     ("rename_lock", 5),
 )
+#: Only in runs with two sites.
+SITE_FAULTS: Final = (("cut_line", 6), ("reject_line", 4), ("return_to_election", 2), ("promote", 4))
 #: Only if they are named with `--only`.
 RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4))
 #: Faults in a recovery happen within this time after its start. A recovery takes a few tens of milliseconds.
 WITHIN_RECOVERY_S: Final = 0.05
+#: Longer than two runs of vacuuming, and than the return of a remote node.
+LONG_CUT_S: Final = 5.0
 #: `lost_twice` looks this often whether the node has given up.
 LOOK_S: Final = 0.02
 #: `stop_and_pause` pauses a stopped node within this time, in which it freezes its databases.
@@ -96,6 +101,8 @@ class Faults:
             known += RESIZING_FAULTS
         if cluster.has_odd_locks:
             known += ODD_LOCK_FAULTS
+        if cluster.network.remote:
+            known += SITE_FAULTS
         chosen = [(name, weight) for name, weight in known if not only or name in only]
         chosen += [(name, weight) for name, weight in RARE_FAULTS if name in only]
         self._names = [name for name, _ in chosen]
@@ -160,8 +167,10 @@ class Faults:
     def set_stopped(self, node: SimNode, stopped: bool) -> None:
         """Run `ctdb stop` or `ctdb continue` for a node."""
         self._world.say(f"n{node.pnn} is {'stopped' if stopped else 'continued'}")
-        opcode = Control.STOP_NODE if stopped else Control.CONTINUE_NODE
-        control = packets.ReqControl(0, node.pnn, node.pnn, 0, opcode, 0, 0, ControlFlag.NOREPLY, b"")
+        self._tell(node, Control.STOP_NODE if stopped else Control.CONTINUE_NODE)
+
+    def _tell(self, node: SimNode, opcode: Control, data: bytes = b"") -> None:
+        control = packets.ReqControl(0, node.pnn, node.pnn, 0, opcode, 0, 0, ControlFlag.NOREPLY, data)
         self._cluster.administer(node, control)
 
     # -- nodes ----------------------------------------------------------------------------------
@@ -299,6 +308,33 @@ class Faults:
 
     def _isolate(self, node: SimNode) -> None:
         self._network.split([node.pnn])
+
+    def _cut_line(self, _node: SimNode) -> None:
+        self._network.cut_line()
+
+    def _reject_line(self, node: SimNode) -> None:
+        self._network.reject_line(node.pnn)
+
+    def _return_to_election(self, _node: SimNode) -> None:
+        """The line is cut until vacuuming has deleted records. When it is back, the nodes elect a leader."""
+        self._network.cut_line()
+        self._world.run(LONG_CUT_S)
+        self._network.mend()
+        for node in [each for each in self._cluster.nodes if each.is_up and each.node.state.is_leader]:
+            for role in (0, 1):
+                self._tell(node, Control.SET_RECMASTERROLE, U32.pack(role))
+        self._world.run(LONG_CUT_S)
+
+    def _promote(self, node: SimNode) -> None:
+        """Move the main site while all is well. No other fault happens until all nodes know of it."""
+        cluster = self._cluster
+        if not node.is_remote or cluster.administrator is not None:
+            return
+        self.mend()
+        self._world.run(1.0)
+        if not cluster.unrest():
+            self._tell(node, Control.PROMOTE)
+            self._world.run(1.0)
 
     def _flaky(self, node: SimNode) -> None:
         self._network.make_flaky(node.pnn, self._other(node))

@@ -31,11 +31,19 @@ class FencedFirst(Checker):
         #: By pnn, for the nodes that served in the newest generation: their lives.
         self._served: dict[int, int] = {}
 
+    def joined(self, node: SimNode) -> None:
+        self._served[node.pnn] = node.life
+
+    def shut_out(self, node: SimNode) -> None:
+        runs_on = self._served.pop(node.pnn, None) == node.life and node.is_up
+        if runs_on and node.is_fenced and not _cannot_write(node):
+            raise self.fail(f"the main site takes back the records of n{node.pnn}, which was not fenced")
+
     def went_on(self, generation: Generation) -> None:
         nodes = self.history.nodes
         runs_on = {pnn for pnn, life in self._served.items() if nodes[pnn].is_up and nodes[pnn].life == life}
         # A node that leaves during a recovery whose map still names it does not count as left behind.
-        taken_along = generation.members | generation.mapped
+        taken_along = generation.members | generation.mapped | generation.fetched
         self._served = {pnn: nodes[pnn].life for pnn in generation.members | runs_on & generation.mapped}
         if not nodes[0].is_fenced or not runs_on & generation.members:
             # All members have started since then, so they cannot know which nodes served: docs/decisions/010.

@@ -171,6 +171,7 @@ class SimGuard:
         self._tick()
 
     def _say(self, facts: effects.UpdateGuard) -> None:
+        self._beats.set_far(facts.far)
         self._beats.tell(facts.needed, facts.leader, facts.linked, facts.still, facts.generation, facts.keeps)
 
     def hear(self, pnn: int, data: bytes, *, by_link: bool = False) -> None:

@@ -35,6 +35,10 @@ class Generation:
     ran_s: dict[int, float] = field(default_factory=dict)
     #: The nodes in its map. Some may have left before the recovery was done.
     mapped: frozenset[int] = frozenset()
+    #: Remote nodes, which are never among `members`: those that had sent their records when it began, and
+    #: those that have served in it.
+    fetched: frozenset[int] = frozenset()
+    joined: set[int] = field(default_factory=set)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,11 +69,18 @@ class History:
     copies: dict[tuple[int, int], list[Copies]] = field(default_factory=dict)
     #: The counters on nodes that have left since then.
     departed: list[Mapping[bytes, int]] = field(default_factory=list)
+    #: Remote nodes that their generation went on without, until their copies are replaced.
+    shut_out: set[int] = field(default_factory=set)
 
     @property
     def present(self) -> list[SimNode]:
         """The nodes that were not removed from the cluster."""
         return [node for node in self.nodes if not node.is_removed]
+
+    @property
+    def main(self) -> list[SimNode]:
+        """Those of them that are at the main site."""
+        return [node for node in self.present if not node.is_remote]
 
     def began(self, number: int, mapped: Iterable[int] = ()) -> Generation:
         """A node has taken the map of this generation. The first time, add the generation."""
@@ -87,7 +98,12 @@ class History:
 
     def is_excluded(self, node: SimNode) -> bool:
         """True if the others have gone on to a new generation without this node."""
-        return self.newest is not None and node.pnn not in self.newest.members
+        newest = self.newest
+        if node.pnn in self.shut_out:
+            return True
+        if newest is None or node.pnn in newest.members:
+            return False
+        return node.pnn not in newest.fetched and node.pnn not in newest.joined
 
     def is_newer(self, number: int) -> bool:
         """True if this generation began after the newest one in which records were changed."""
@@ -107,7 +123,7 @@ class History:
                 if of_db == db_id and (copies.counters or copies.order in been_through):
                     base[copies.recovery] = max(base.get(copies.recovery, -1), copies.order)
         best: dict[bytes, int] = {}
-        for pnn in self.newest.members:
+        for pnn in self.newest.members | self.newest.fetched:
             for copies in self.copies.get((pnn, db_id), []):
                 if copies.order >= base.get(copies.recovery, -1):
                     for key, counter in copies.counters.items():

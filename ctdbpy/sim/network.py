@@ -31,6 +31,9 @@ LOSS: Final = 0.3
 #: How long bytes and datagrams travel on a flaky path.
 FLAKY_DELAY_S: Final = (0.001, 0.06)
 RETRANSMISSION_S: Final = 0.2
+#: The line between two sites: how long each way takes, with how much more by chance, and how much it loses.
+LINE_DELAY_S: Final = (0.1, 0.11)
+LINE_LOSS: Final = 0.01
 #: How many heartbeats from one node to another a stranger has recorded.
 RECORDED: Final = 30
 
@@ -74,6 +77,8 @@ class Network:
         #: (source, target): datagrams do not arrive on this path, but connections work.
         self._blocked: set[tuple[int, int]] = set()
         self._flaky: set[tuple[int, int]] = set()
+        #: Nodes at the remote site. They are near each other, and far from all others.
+        self.remote: frozenset[int] = frozenset()
         #: By (node, peer): until when the node refuses connections to and from the peer.
         self._refused_s: dict[tuple[int, int], float] = {}
         #: By (target, source): when a datagram or a packet of the source last arrived at the target.
@@ -110,6 +115,21 @@ class Network:
         for one in inside:
             for other in outside:
                 self._cut |= {(one, other), (other, one)}
+
+    def site_of(self, pnn: int) -> str:
+        """The name of a node's site, "" in a cluster at one place."""
+        return "" if not self.remote else "branch" if pnn in self.remote else "home"
+
+    def cut_line(self) -> None:
+        """Cut the line between the two sites."""
+        self.split(self.remote)
+
+    def reject_line(self, pnn: int) -> None:
+        """A firewall cuts the line, and resets the connections of this node's site alone."""
+        self.cut_line()
+        for at in [each for each in self.nodes if not self._is_far(each, pnn)]:
+            for peer in [each for each in self.nodes if self._is_far(each, pnn)]:
+                self._notice_later(at, peer, self._of(at, peer) or self._of(peer, at), "reset")
 
     def make_flaky(self, one: int, other: int) -> None:
         """Between these two nodes, much is lost or late."""
@@ -222,8 +242,10 @@ class Network:
         if back is None or not (back.out_open and back.in_open):
             self._try(peer.pnn, node.pnn)
         elif (back.from_life, back.to_life) == (peer.life, node.life):
-            node.later(0.0, lambda: self._come_up(node.pnn, peer.pnn))
-            peer.later(0.0, lambda: self._come_up(peer.pnn, node.pnn))
+            # Over a long line, a handshake takes a round trip.
+            wait_s = 2 * self._travel_s(node.pnn, peer.pnn)
+            node.later(wait_s, lambda: self._come_up(node.pnn, peer.pnn))
+            peer.later(wait_s, lambda: self._come_up(peer.pnn, node.pnn))
 
     def _come_up(self, at: int, peer: int) -> None:
         node = self.nodes[at]
@@ -259,7 +281,14 @@ class Network:
             if self._is_open(connection, at):
                 self._tear_down(at, peer, reason)
 
-        self.nodes[at].later(self._world.random.uniform(*DELAY_S), notice)
+        self.nodes[at].later(self._world.random.uniform(*DELAY_S) + self._travel_s(at, peer), notice)
+
+    def _is_far(self, one: int, other: int) -> bool:
+        return bool(self.remote) and (one in self.remote) is not (other in self.remote)
+
+    def _travel_s(self, source: int, target: int) -> float:
+        """How long bytes travel between two sites; 0 within one, where `DELAY_S` is all."""
+        return self._world.random.uniform(*LINE_DELAY_S) if self._is_far(source, target) else 0.0
 
     def _is_open(self, connection: _Connection, at: int) -> bool:
         node = self.nodes[at]
@@ -323,6 +352,10 @@ class Network:
             delay_s = world.random.uniform(*FLAKY_DELAY_S)
             while world.random.random() < LOSS:
                 delay_s += RETRANSMISSION_S
+        if self._is_far(connection.source, connection.target):
+            delay_s += self._travel_s(connection.source, connection.target)
+            while world.random.random() < LINE_LOSS:
+                delay_s += RETRANSMISSION_S + 2 * LINE_DELAY_S[0]
         arrival_s = max(connection.last_arrival_s, world.now_s + delay_s)
         connection.last_arrival_s = arrival_s
 
@@ -384,6 +417,9 @@ class Network:
             if self._flaky and (source, target) in self._flaky:
                 if world.random.random() >= LOSS:
                     self._arrive_later(source, [(target, peer.life, data)], FLAKY_DELAY_S)
+            elif self._is_far(source, target):
+                if world.random.random() >= LINE_LOSS:
+                    self._arrive_later(source, [(target, peer.life, data)], LINE_DELAY_S)
             else:
                 arriving.append((target, peer.life, data))
         if arriving:

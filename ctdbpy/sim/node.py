@@ -182,7 +182,13 @@ class SimNode:
 
     def nodes_file(self) -> tuple[inputs.NodeAddress, ...]:
         return tuple(
-            inputs.NodeAddress(pnn, address or "0.0.0.0", deleted=not address)
+            inputs.NodeAddress(
+                pnn,
+                address or "0.0.0.0",
+                deleted=not address,
+                site=self.network.site_of(pnn),
+                is_remote=pnn in self.network.remote,
+            )
             for pnn, address in enumerate(self.addresses)
         )
 
@@ -190,6 +196,11 @@ class SimNode:
     def is_fenced(self) -> bool:
         """True if the others go on without this node only when it is off."""
         return self.switch is not None or self.watchdog is not None
+
+    @property
+    def is_remote(self) -> bool:
+        """True if it is not at the main site, now or when it last ran."""
+        return self.node.state.own.is_remote if self.life else self.pnn in self.network.remote
 
     @property
     def _has_lock(self) -> bool:
@@ -200,7 +211,8 @@ class SimNode:
         """The quorum in this node's files; if none was given, that of `quorum = auto` with a cluster lock."""
         if self._quorum is not None:
             return self._quorum
-        return Quorum.MAJORITY if sum(map(bool, self.addresses)) > 2 else Quorum.LOCK
+        main = [line for line in self.nodes_file() if not line.deleted and not line.is_remote]
+        return Quorum.MAJORITY if len(main) > 2 else Quorum.LOCK
 
     @property
     def quorum(self) -> Quorum:

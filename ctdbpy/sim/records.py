@@ -27,6 +27,15 @@ class MemoryRecords(Engine):
         self._held = False
         #: Called with each new map that this node takes: its generation and its lmasters.
         self.on_generation: Callable[[int, tuple[int, ...]], None] = lambda _generation, _lmasters: None
+        #: Called with the remote nodes that this node has just shut out.
+        self.on_shut_out: Callable[[set[int]], None] = lambda _pnns: None
+        self._shut: set[int] = set()
+
+    def shut_out(self, pnns: tuple[int, ...]) -> None:
+        """These nodes give and get no record any more."""
+        before, self._shut = self._shut, set(pnns)
+        super().shut_out(pnns)
+        self.on_shut_out(self._shut - before)
 
     def set_recovery(self, active: bool) -> None:
         """The core has entered or left recovery mode.

@@ -99,7 +99,8 @@ class Administrator:
 
     def _has_agreed(self, node: SimNode) -> bool:
         agreement = node.node.state.agreement
-        members = tuple(pnn for pnn, address in enumerate(self._file) if address)
+        remote = self._cluster.network.remote
+        members = tuple(pnn for pnn, address in enumerate(self._file) if address and pnn not in remote)
         return agreement.coming is None and agreement.rule.members == members
 
     def _grow(self) -> None:
@@ -112,6 +113,8 @@ class Administrator:
 
     def _shrink(self) -> None:
         node = self._world.random.choice([each for each in self._cluster.history.present if each.is_up])
+        if self._cluster.history.main == [node]:
+            return
         self._world.say(f"node {node.pnn} is removed")
         node.is_removed = True
         self._cluster.end_programs(node)

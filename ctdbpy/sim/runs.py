@@ -36,6 +36,8 @@ class Wanted:
     bad: str = ""
     watchdogs: bool = False
     disks: bool = False
+    #: So many nodes, the last ones, are at another site.
+    remote: int = 0
 
     @property
     def command(self) -> str:
@@ -48,9 +50,10 @@ class Wanted:
         resizing = " --resizing" if self.resizing else ""
         watchdogs = " --watchdogs" if self.watchdogs else ""
         disks = " --disks" if self.disks else ""
+        remote = f" --remote {self.remote}" if self.remote else ""
         odd_locks = f" --{'' if self.odd_locks else 'no-'}odd-locks"
-        kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}"
-        return f"python -m ctdbpy.sim {chosen}{addresses}{kinds}{bad} --trace"
+        kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}{bad}{remote}"
+        return f"python -m ctdbpy.sim {chosen}{addresses}{kinds} --trace"
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +97,7 @@ def wanted_runs(
     bad: str = "",
     watchdogs: bool = False,
     disks: bool = False,
+    remote: int = 0,
 ) -> list[Wanted]:
     """The parameters of runs with consecutive seeds. The seed decides those that are None."""
     return [
@@ -109,6 +113,7 @@ def wanted_runs(
             bad,
             watchdogs,
             disks,
+            remote,
         )
         for seed in range(first, first + runs)
     ]
@@ -130,6 +135,7 @@ def one(wanted: Wanted, *, with_trace: bool = False) -> Result:
         resizing=wanted.resizing,
         odd_locks=wanted.odd_locks,
         is_patient=bool(wanted.bad),
+        remote=wanted.remote,
     )
     failure = ""
     try:

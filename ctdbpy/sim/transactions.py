@@ -10,12 +10,19 @@ from ctdbpy.sim.clients import COUNTER, FROZEN_RETRY_S, Program
 from ctdbpy.sim.node import SimNode
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
+from ctdbpy.wire.codecs import Str0
+from ctdbpy.wire.constants import CallFlag, CallId
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData, RecordHeader
+from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData, RecordHeader, db_id_of
+from ctdbpy.wire.sites import transaction_lock_key
 
 #: The key of the record with the number of the last transaction.
 TXN_KEY: Final = b"transaction"
 THINK_S: Final = (0.02, 0.3)
+#: The database of the record that a program has to own before it begins a transaction.
+LOCKS: Final = "locks.tdb"
+#: How long a program waits if another one has the lock.
+TAKEN_S: Final = 0.02
 
 
 class Turn:
@@ -38,6 +45,9 @@ class Turn:
         self._holder = program
         return True
 
+    def is_held_by(self, program: Transactor) -> bool:
+        return self._holder is program
+
     def end(self, program: Transactor) -> None:
         """Release the lock."""
         if self._holder is program:
@@ -46,6 +56,9 @@ class Turn:
 
 class Transactor(Program):
     """Increases a number in the persistent database, in transactions as Samba's dbwrap makes them."""
+
+    #: The pause between two transactions.
+    think_s = THINK_S
 
     def __init__(
         self,
@@ -75,7 +88,7 @@ class Transactor(Program):
 
     def _next(self) -> None:
         if not self.is_stopped and not self.is_dead:
-            self.later(self.world.random.uniform(*THINK_S), self._try)
+            self.later(self.world.random.uniform(*self.think_s), self._try)
 
     def _try(self) -> None:
         if not self.lives:
@@ -86,6 +99,10 @@ class Transactor(Program):
         if self.is_locked_out or not self._turn.take(self):
             self.later(FROZEN_RETRY_S * 5, self._try)
             return
+        self._commit()
+
+    def _commit(self) -> None:
+        """Read what is there, and commit one more."""
         header, last = self._read(TXN_KEY)
         seqnum_header, seqnum = self._read(SEQNUM_KEY)
         self._value = last + 1
@@ -104,3 +121,103 @@ class Transactor(Program):
         value = record[RecordHeader.SIZE :]
         number = int(COUNTER.unpack(value)[0]) if len(value) == COUNTER.size else 0
         return RecordHeader(header.rsn + 1, self.node.pnn), number
+
+
+class LockingTransactor(Transactor):
+    """Takes a lock in a record before each transaction, as Samba does (g_lock). For clusters over two sites.
+
+    There it matters that the record cannot arrive before the transactions of its last holder. `Turn` only
+    tells whether the program in the record still holds the lock.
+    """
+
+    #: So long that a distant program gets its turn, too.
+    think_s = (0.2, 1.5)
+
+    def __init__(
+        self,
+        world: World,
+        node: SimNode,
+        name: str,
+        turn: Turn,
+        on_commit: Callable[[SimNode, int], None],
+        on_begin: Callable[[SimNode, int], None],
+    ) -> None:
+        self._on_begin = on_begin
+        self._locks_id = db_id_of(LOCKS)
+        self._lock_key = transaction_lock_key(db_id_of(name))
+        self._step: Callable[[], None] = self._lock
+        self._has_locks = False
+        super().__init__(world, node, name, turn, on_commit)
+
+    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+        """The lock's record has arrived, its database is attached, or as `Transactor`."""
+        if isinstance(packet, packets.ReplyCall):
+            self._step()
+        elif self._is_attached and not self._has_locks:
+            self._has_locks = packet.status == 0
+            self.is_dead = not self._has_locks
+            self._next()
+        elif not self._is_attached:
+            self._is_attached = packet.status == 0
+            self.is_dead = not self._is_attached
+            self.control(Control.DB_ATTACH, Str0.pack(LOCKS))
+        else:
+            if packet.status == 0:
+                self._on_commit(self.node, self._value)
+            self._step = self._unlock
+            self._unlock()
+
+    def _try(self) -> None:
+        if self.lives and not self.is_stopped:
+            self._step = self._lock
+            self._lock()
+
+    def _lock(self) -> None:
+        if not self._owns_record():
+            return
+        if not self._turn.take(self):
+            self.later(TAKEN_S, self._try)
+            return
+        self._write_lock(1)
+        self._begin()
+
+    def _begin(self) -> None:
+        if not self.lives:
+            return
+        if self.is_locked_out:
+            self.later(FROZEN_RETRY_S, self._begin)
+        elif not self._turn.is_held_by(self):
+            self._next()
+        else:
+            self._on_begin(self.node, self._read(TXN_KEY)[1])
+            self._commit()
+
+    def _unlock(self) -> None:
+        if self._owns_record():
+            self._write_lock(0)
+            self._turn.end(self)
+            self._next()
+
+    def _owns_record(self) -> bool:
+        """Whether this node owns the lock's record. If not, ask for it; `_step` is called when it is here."""
+        if not self.lives:
+            return False
+        if self.node.workers.is_locked(self._locks_id):
+            self.later(FROZEN_RETRY_S, self._step)
+            return False
+        record = self.node.records.tdb(self._locks_id).fetch(self._lock_key)
+        is_there = record is not None and len(record) >= RecordHeader.SIZE
+        if record and is_there and RecordHeader.unpack(record).dmaster == self.node.pnn:
+            return True
+        self.reqid += 1
+        flags = CallFlag.IMMEDIATE_MIGRATION
+        self.send(
+            packets.ReqCall(0, 0, 0, self.reqid, flags, self._locks_id, CallId.NULL, 0, self._lock_key, b"")
+        )
+        return False
+
+    def _write_lock(self, value: int) -> None:
+        tdb = self.node.records.tdb(self._locks_id)
+        tdb.store(
+            self._lock_key, (tdb.fetch(self._lock_key) or b"")[: RecordHeader.SIZE] + COUNTER.pack(value)
+        )

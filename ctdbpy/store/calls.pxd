@@ -31,6 +31,7 @@ cdef class Calls(Waiting):
     cdef vector[uint32_t] pending_free
     cdef cbool fetch_collapse
     cdef vector[uint8_t] doubts      # by hash of the key: how often the expected node did not have it
+    cdef vector[uint8_t] far         # by pnn: that node is at another site; empty in a cluster at one place
 
     cdef cbool collapse(self, Db *db, const char *key, uint32_t keylen, uint32_t client_id, const char *p,
                         size_t n) noexcept nogil

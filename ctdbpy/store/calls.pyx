@@ -109,6 +109,9 @@ cdef class Calls(Waiting):
         """
         cdef uint32_t lmaster = self.lmaster(pending.key.data(), <uint32_t>pending.key.size())
         pending.supposed = self.pnn
+        if dmaster < self.far.size() and self.far[dmaster] and lmaster != self.pnn:
+            # The record may be back from the other site. Asking there would cost a round trip.
+            return lmaster
         if lmaster == self.pnn or lmaster == dmaster or pending.readonly:
             return dmaster
         pending.supposed = dmaster

@@ -3,12 +3,19 @@
 
 from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
+from libcpp.string cimport string
+from libcpp.unordered_map cimport unordered_map
+from libcpp.unordered_set cimport unordered_set
 
 from ctdbpy.store.delegation cimport Delegation
 from ctdbpy.store.engine_types cimport Db, Header
 
 cdef class Ownership(Delegation):
     cdef cbool answered              # the packet in hand has answered a call, which must be finished
+    cdef unordered_map[string, uint32_t] awaited    # by key of a lock: how many commits have to be here first
+    cdef unordered_set[uint32_t] shut               # lost remote nodes: they give and get no record
+
+    cdef void note_commit(self, const char *p, size_t n) noexcept nogil
 
     cdef int client_call(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil
     cdef int serve_client(self, Db *db, const char *key, uint32_t keylen, uint32_t client_id, char *p,

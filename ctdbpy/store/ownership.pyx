@@ -19,6 +19,7 @@ Source: docs/reference 5.3 and 7.3.
 from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memcpy
 from libcpp cimport bool as cbool
+from libcpp.string cimport string
 
 from ctdbpy.store.calls cimport (
     CALL_DATA, CALL_FETCH_WITH_HEADER, CALL_VACUUM, CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL,
@@ -35,6 +36,15 @@ cdef enum:
     REPLY_DMASTER_DATA = 56
     # After so many hops a call will not find an owner: the record was lost when a link broke.
     HOPS_LOST = 10000
+    OP_MESSAGE = 5
+    # A message with a `wire.sites.CommitNotice`: its whole length, and where the lock's key is.
+    NOTICE_BYTES = 86
+    NOTICE_KEY = 60
+    MESSAGE_DATA = 44
+    # How often a lock that waits for a commit is tried again.
+    AWAIT_US = 2000
+
+cdef uint64_t SRVID_COMMITTED = 0xF7D0000000000000
 
 
 cdef class Ownership(Delegation):
@@ -54,17 +64,31 @@ cdef class Ownership(Delegation):
 
     cdef void node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
         if load32(p + 16) > OP_REPLY_ERROR:
+            if not self.far.empty():
+                self.note_commit(p, n)
             Delegation.node_packet(self, pnn, p, n)
         elif self.inactive:
             self.counters.dropped += 1
         else:
             self.handle(0, p, n, False)
 
+    cdef void note_commit(self, const char *p, size_t n) noexcept nogil:
+        """If this packet announces a commit, keep the lock of its database out until `commit_arrived`.
+
+        The core would be too late for that: the lock may be the next packet of the same read.
+        """
+        if n >= NOTICE_BYTES and load32(p + 16) == OP_MESSAGE and load64(p + 32) == SRVID_COMMITTED \
+                and load32(p + 40) == NOTICE_BYTES - MESSAGE_DATA:
+            self.awaited[string(p + NOTICE_KEY, <size_t>(NOTICE_BYTES - NOTICE_KEY))] += 1
+
     cdef int handle(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
         cdef uint32_t operation = load32(p + 16)
         if client_id != 0:
             return self.client_call(client_id, p, n, queued)
         if load32(p + 12) != self.generation:
+            self.counters.dropped += 1
+            return DONE
+        if not self.shut.empty() and operation != OP_INTERNAL and self.shut.count(load32(p + 24)):
             self.counters.dropped += 1
             return DONE
         if operation == OP_REQ_CALL:
@@ -314,7 +338,7 @@ cdef class Ownership(Delegation):
             # that they are its dmaster.
             self.complain(b"dmaster", db, sender)
             return DONE
-        if dmaster == self.pnn:
+        if dmaster == self.pnn or (not self.shut.empty() and self.shut.count(dmaster)):
             return self.become_dmaster(db, key, keylen, data, datalen, rsn, flags, reqid, sender)
         header.rsn = rsn
         header.flags = flags
@@ -332,6 +356,9 @@ cdef class Ownership(Delegation):
         """
         cdef Pending *pending = self.pending_for(reqid, db, key, keylen)
         cdef Header header
+        if not self.awaited.empty() and self.awaited.count(string(key, <size_t>keylen)):
+            self.hold_until_us = self.now_us + AWAIT_US
+            return HOLD
         header.rsn = rsn
         header.dmaster = self.pnn
         header.reserved = 0

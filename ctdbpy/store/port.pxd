@@ -4,9 +4,9 @@
 from libc.stdint cimport uint32_t
 
 from ctdbpy.store.engine_types cimport Db
-from ctdbpy.store.relays cimport Relays
+from ctdbpy.store.sites cimport Sites
 
-cdef class RecordsPort(Relays):
+cdef class RecordsPort(Sites):
     cdef dict tdbs          # db_id -> Tdb: keeps the handles open that the C++ side points to
     cdef dict trackings     # db_id -> Tdb of the read-only tracking file
 

@@ -21,7 +21,7 @@ from ctdbpy.store.libtdb cimport (
     tdb_enable_seqnum, tdb_get_flags, tdb_get_seqnum, tdb_increment_seqnum_nonblock,
 )
 from ctdbpy.store.records cimport RECORD_ABSENT, RECORD_FOUND, RECORD_UNREADABLE
-from ctdbpy.store.relays cimport Relays
+from ctdbpy.store.sites cimport Sites
 from ctdbpy.store.storing cimport RO_FLAGS
 from ctdbpy.store.tdb cimport Tdb
 
@@ -42,7 +42,7 @@ cdef tuple latency_tuple(Latency *latency):
     return (latency.num, latency.min, latency.max, latency.total)
 
 
-cdef class RecordsPort(Relays):
+cdef class RecordsPort(Sites):
     """The engine as the core sees it."""
 
     def __cinit__(self):

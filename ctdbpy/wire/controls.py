@@ -32,6 +32,7 @@ from ctdbpy.wire.codecs import (
 )
 from ctdbpy.wire.fences import FenceStates, Silences
 from ctdbpy.wire.opcodes import Control
+from ctdbpy.wire.sites import Reclaim, RemoteCopies
 from ctdbpy.wire.structures import (
     AddrInfo,
     BanState,
@@ -293,6 +294,21 @@ _SPECS: Final = (
         Control.CHECK_FENCE, U32, FenceStates, "ours; asks the fence devices of this node now; answers late"
     ),
     _live(Control.GET_SILENCES, Nothing, Silences, "ours; for how long other nodes were not confirmed"),
+    _live(
+        Control.COMMIT_HERE,
+        RecBuffer,
+        Nothing,
+        "ours; the leader commits for a client of a remote node; answers late",
+    ),
+    _live(
+        Control.STAND_BY, U64, RemoteCopies, "ours; a remote node freezes, and sends its records to a srvid"
+    ),
+    _live(
+        Control.SET_REMOTE_MEMBERS, VnnMap, Nothing, "ours; the remote nodes that take part in a generation"
+    ),
+    _live(Control.RESUME, VnnMap, Nothing, "ours; a remote node serves together with these members"),
+    _live(Control.RECLAIM, Reclaim, Nothing, "ours; one step in taking back the records of remote nodes"),
+    _live(Control.PROMOTE, Nothing, Nothing, "ours; this node's site becomes the main site"),
     _obsolete(Control.GET_NODEMAPv4),
     _obsolete(Control.SET_DMASTER),
     _obsolete(Control.PULL_DB),

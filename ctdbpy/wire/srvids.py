@@ -44,6 +44,10 @@ SRVID_DETACH_DATABASE: Final = 0xF701 << 48
 SRVID_TRAVERSE_PACE: Final = 0xF7C0 << 48
 #: Our own, to the leader: a node asks for a recovery and gives the reason.
 SRVID_RECOVERY_WANTED: Final = 0xF7C1 << 48
+#: Our own, to remote nodes: a `CommitNotice`.
+SRVID_COMMITTED: Final = 0xF7D0 << 48
+#: Our own, to the leader: a member's link to a remote member broke.
+SRVID_REMOTE_LOST: Final = 0xF7D1 << 48
 SRVID_MEM_DUMP: Final = 0xF800 << 48
 SRVID_GETLOG: Final = 0xF801 << 48
 SRVID_CLEARLOG: Final = 0xF802 << 48

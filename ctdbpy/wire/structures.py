@@ -71,6 +71,7 @@ from ctdbpy.wire.own import (
 )
 from ctdbpy.wire.profiles import Profile, Profiles
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
+from ctdbpy.wire.sites import CommitNotice, Reclaim, RemoteCopies, RemoteCopy
 from ctdbpy.wire.statistics import (
     ClientPackets,
     DbStatistics,
@@ -95,6 +96,7 @@ __all__ = [
     "BanState",
     "ClientPackets",
     "Codec",
+    "CommitNotice",
     "ConfigurationAction",
     "ConfigurationReport",
     "ConfigurationRequest",
@@ -143,7 +145,10 @@ __all__ = [
     "Reasons",
     "RecBuffer",
     "RecData",
+    "Reclaim",
     "RecordHeader",
+    "RemoteCopies",
+    "RemoteCopy",
     "ServedConnections",
     "ServerId",
     "Silence",

@@ -16,7 +16,7 @@ import pytest
 
 from ctdbpy.sim.checkers import Violation
 from ctdbpy.sim.cluster import run
-from tests.simulation import mistakes
+from tests.simulation import mistakes, site_mistakes
 
 SEEDS = 30
 _NETWORK = ("partition", "isolate", "cut", "revive")
@@ -47,6 +47,7 @@ class Mutant:
     first: int = 1
     #: One node is bad in this way, and no other fault happens.
     bad: str = ""
+    remote: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +74,7 @@ def hunt(mutant: Mutant) -> Verdict:
                 run(
                     seed,
                     nodes=mutant.nodes,
+                    remote=mutant.remote,
                     only=mutant.faults,
                     addresses=mutant.addresses,
                     fencing=mutant.fencing,
@@ -303,6 +305,29 @@ TABLE: tuple[Mutant, ...] = (
         ("ComesToRest",),
         ("recover",),
         odd_locks=True,
+    ),
+    *(
+        Mutant(patch.__name__.replace("_", " "), patch, checkers, faults, remote=1, first=first)
+        for patch, checkers, faults, first in (
+            (site_mistakes.remote_records_are_not_merged, ("NoLostWrites",), ("recover",), 1),
+            (site_mistakes.a_remote_lease_is_not_waited_for, ("MinorityStands",), ("reject_line",), 1),
+            (site_mistakes.commits_are_not_announced, ("FreshTransactions",), ("slow",), 1),
+            (site_mistakes.a_remote_client_is_answered_early, ("NeverOlder",), ("slow",), 1),
+            (site_mistakes.lost_calls_are_not_repeated, ("ClientsAnswered",), ("cut_line",), 1),
+            (
+                site_mistakes.a_returning_node_keeps_its_packets,
+                ("ClientsAnswered", *_TWO_OWNERS),
+                ("cut_line",),
+                1,
+            ),
+            (site_mistakes.a_returning_node_keeps_its_records, ("MinorityStands",), ("cut_line",), 1),
+            (
+                site_mistakes.a_new_leader_counts_shut_out_copies,
+                ("ShutOutForGood",),
+                ("return_to_election",),
+                1,
+            ),
+        )
     ),
 )
 

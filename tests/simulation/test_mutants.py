@@ -17,4 +17,4 @@ def test_a_mistake_is_noticed(mutant: Mutant) -> None:
 
 def test_every_checker_has_a_mistake_to_notice() -> None:
     first = {mutant.checkers[0] for mutant in TABLE}
-    assert {checker.name for checker in Cluster(1).checkers} <= first
+    assert {checker.name for checker in Cluster(1, remote=1).checkers} <= first

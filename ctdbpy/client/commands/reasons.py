@@ -14,6 +14,7 @@ from ctdbpy.client.commands.cluster import Verdict, verdict_of
 from ctdbpy.client.commands.states import link_to, seconds_left
 from ctdbpy.client.commands.targets import PATIENCE_S, nodes_of, unknown_node
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.names import node_sites
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.sight import look
@@ -98,6 +99,7 @@ class NodeReasons(Answer):
     name: str | None = None
     taken_back_s: int | None = None
     link: str | None = None
+    site: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +120,7 @@ def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
     findings = tuple(each for each in found.findings if node in (None, each.node) or each.node is None)
     left = seconds_left(connection, nodes, report.standing.entries)
     profiles = profiles_of(connection)
+    sites = node_sites(connection)
     return Explanation(
         verdict_of(replace(found, findings=findings)),
         tuple(
@@ -129,6 +132,7 @@ def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
                 reasons=tuple(_standing(one) for one in report.standing.entries if one.pnn == each.pnn),
                 taken_back_s=left.get(each.pnn),
                 link=link_to(connection, profiles, each.pnn),
+                site=sites.get(each.pnn),
             )
             for each in nodes
         ),

@@ -12,6 +12,7 @@ from ctdbpy.client.commands.answers import Answer, moment
 from ctdbpy.client.commands.targets import PATIENCE_S
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.link_security import link_of
+from ctdbpy.client.names import node_sites
 from ctdbpy.client.verdict import SUSPENDED, TROUBLE
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control, decode_reply
@@ -25,7 +26,8 @@ class NodeState(Answer):
     state: Flags such as `UNHEALTHY`, joined by `|`; `OK` for none, `PARTIALLYONLINE` if an interface has no
     link. seconds, since_at: How long it has been in this state, and since when. taken_back_s: When its ban
     ends. profile: What it says about itself, such as its release. addresses: Public addresses that it serves.
-    link: How the asked node speaks with it: `secure`, `plain` or `refused`.
+    link: How the asked node speaks with it: `secure`, `plain` or `refused`. site: Where it is, if the cluster
+    is at several places.
     """
 
     OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
@@ -43,6 +45,7 @@ class NodeState(Answer):
     profile: Mapping[str, str] | None = None
     addresses: tuple[str, ...] = ()
     link: str | None = None
+    site: str | None = None
 
 
 def node_states(
@@ -56,6 +59,7 @@ def node_states(
     """One answer for each node. `served` has the node of each public address."""
     partial = _partially_online(connection, nodes)
     left = seconds_left(connection, nodes, standing)
+    sites = node_sites(connection)
     found = []
     for node in nodes:
         # The node is in its present state since the newest reason for one of its flags.
@@ -76,6 +80,7 @@ def node_states(
                 taken_back_s=left.get(node.pnn),
                 profile=dict(profiles[node.pnn].fields) if node.pnn in profiles else None,
                 link=link_to(connection, profiles, node.pnn),
+                site=sites.get(node.pnn),
                 addresses=tuple(address for address, pnn in served.items() if pnn == node.pnn),
             )
         )

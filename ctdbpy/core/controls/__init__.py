@@ -20,6 +20,7 @@ from ctdbpy.core.controls import (
     extensions,
     freezes,
     nodes,
+    sites,
     traverses,
     tunables,
 )
@@ -35,6 +36,7 @@ TABLE: Final[Mapping[Control, Handler]] = MappingProxyType(
         **diagnostics.HANDLERS,
         **freezes.HANDLERS,
         **nodes.HANDLERS,
+        **sites.HANDLERS,
         **extensions.HANDLERS,
         **traverses.HANDLERS,
         **tunables.HANDLERS,
@@ -42,7 +44,9 @@ TABLE: Final[Mapping[Control, Handler]] = MappingProxyType(
 )
 
 #: Controls whose data is not decoded. It may be megabytes of records, which only a worker reads.
-RAW: Final = frozenset({Control.TRANS3_COMMIT, Control.UPDATE_RECORD, Control.TRAVERSE_DATA})
+RAW: Final = frozenset(
+    {Control.TRANS3_COMMIT, Control.COMMIT_HERE, Control.UPDATE_RECORD, Control.TRAVERSE_DATA}
+)
 
 #: Frequent controls that change nothing to which other parts of the core react. After these controls the node
 #: does not call `settle` of each part.

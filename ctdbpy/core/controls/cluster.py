@@ -54,6 +54,8 @@ async def _set_recmode(components: Components, request: Request, mode: int) -> R
         return OK
     if mode != RecoveryMode.NORMAL:
         return refuse(f"there is no recovery mode {mode}")
+    if state.own.is_remote:
+        return refuse("only its leader lets a remote node serve")
     known = (state.generation, state.membership.map_is_new)
     await components.serve_lease.lasting_obstacle(components.runner)
     if reason := _obstacle(components):
@@ -102,7 +104,8 @@ async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) 
     if not wanted.map or any(state.peer(pnn) is None for pnn in wanted.map):
         return refuse(f"the map {list(wanted.map)} does not name nodes of this cluster")
     state.set_map(wanted.generation, wanted.map)
-    state.membership.begin_map(wanted.generation, (*state.active(), *wanted.map))
+    state.membership.begin_map(wanted.generation, (*state.main_active(), *wanted.map))
+    state.sites.members = frozenset()
     return OK
 
 
@@ -129,7 +132,8 @@ async def _end_recovery(components: Components, _request: Request, _value: None)
     state = components.state
     state.recovery_ended_s = state.now_s
     state.recoveries += 1
-    state.recovery_wanted = ""
+    if not state.own.is_remote:
+        state.recovery_wanted = ""
     if not state.is_recovering:
         result = await _run_briefly(components, "recovered")
         if not result.is_good:
@@ -165,18 +169,19 @@ def _capabilities(components: Components, _request: Request, _value: None) -> Re
 
 
 def _set_lmaster_role(components: Components, _request: Request, on: int) -> Reply:
-    _set_role(components, Capability.LMASTER, on)
-    return OK
+    return _set_role(components, Capability.LMASTER, on)
 
 
 def _set_leader_role(components: Components, _request: Request, on: int) -> Reply:
-    _set_role(components, Capability.RECMASTER, on)
-    return OK
+    return _set_role(components, Capability.RECMASTER, on)
 
 
-def _set_role(components: Components, role: Capability, on: int) -> None:
+def _set_role(components: Components, role: Capability, on: int) -> Reply:
     state = components.state
+    if on and state.own.is_remote:
+        return refuse(f"only nodes of the main site '{state.sites.main}' can have this role")
     state.capabilities = state.capabilities | role if on else state.capabilities & ~role
+    return OK
 
 
 def _cluster_lock(components: Components, _request: Request, _value: None) -> Reply:

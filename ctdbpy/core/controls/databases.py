@@ -10,8 +10,8 @@ from typing import Any, Final
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, no_database, of_client, of_database
 from ctdbpy.core.effects import JobKind, SetHealth
-from ctdbpy.core.ports import Busy
 from ctdbpy.core.procedures import Promise
+from ctdbpy.core.records.commit_numbers import number_in, read_number
 from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.core.state import Database, Freeze
 from ctdbpy.errors import ProtocolError
@@ -19,13 +19,10 @@ from ctdbpy.wire.codecs import I32, U32, U64, Str0
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control, encode_reply
 from ctdbpy.wire.names import why_not_file
-from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData, RecordHeader
+from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData
 from ctdbpy.wire.structures import DbIdEntry, DbIdMap, DbVacuum, KeyData, PushRecord
 
 _BUFFER_HEAD: Final = struct.Struct("=II")
-#: If a record is locked, reading it is tried again at this interval, at most this many times: 5 s together.
-_BUSY_S: Final = 0.02
-_BUSY_TRIES: Final = 250
 
 _ATTACHES: Final = {
     Control.DB_ATTACH: DbFlag(0),
@@ -159,20 +156,13 @@ async def _seqnum(components: Components, _request: Request, database: Database)
         outcome = await job.ended
         if not outcome.is_good:
             return refuse(f"cannot read {database.name!r}: {outcome.error}")
-        return Reply(data=_seqnum_in(outcome.data))
-    for _ in range(_BUSY_TRIES):
-        try:
-            return Reply(data=_seqnum_in(components.state.records.fetch(database.db_id, SEQNUM_KEY)))
-        except Busy:
-            await components.runner.sleep(_BUSY_S)
-        if database.db_id not in components.state.databases:
-            return no_database(database.db_id)
+        return Reply(data=U64.pack(number_in(outcome.data)))
+    number = await read_number(components.state, components.runner, database)
+    if number is not None:
+        return Reply(data=U64.pack(number))
+    if database.db_id not in components.state.databases:
+        return no_database(database.db_id)
     return refuse(f"cannot read {database.name!r}: its sequence number stays locked")
-
-
-def _seqnum_in(stored: bytes | None) -> bytes:
-    value = (stored or b"")[RecordHeader.SIZE :]
-    return value if len(value) == U64.size else U64.pack(0)
 
 
 # -- persistent databases -------------------------------------------------------------------------
@@ -185,6 +175,14 @@ def _commit(components: Components, request: Request, data: bytes) -> Reply | Co
     if database is None:
         return no_database(db_id)
     return components.commits.commit(request.client, database, data)
+
+
+def _commit_here(components: Components, request: Request, data: bytes) -> Reply | Coroutine[Any, Any, Reply]:
+    db_id = _head(data)[0]
+    database = components.state.databases.get(db_id)
+    if database is None:
+        return no_database(db_id)
+    return components.commits.commit_for(request.pnn, database, data)
 
 
 def _update(components: Components, _request: Request, data: bytes) -> Reply | Coroutine[Any, Any, Reply]:
@@ -293,6 +291,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.UPDATE_SEQNUM: of_database(_update_seqnum),
     Control.GET_DB_SEQNUM: of_database(_seqnum),
     Control.TRANS3_COMMIT: of_client(_commit),
+    Control.COMMIT_HERE: _commit_here,
     Control.UPDATE_RECORD: _update,
     Control.START_PERSISTENT_UPDATE: of_database(_start_update),
     Control.CANCEL_PERSISTENT_UPDATE: of_database(_cancel_update),

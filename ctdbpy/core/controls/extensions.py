@@ -91,7 +91,13 @@ def _profiles(components: Components, _request: Request, _value: None) -> Reply:
 
 
 def _node_names(components: Components, _request: Request, _value: None) -> Reply:
-    named = (Profile.of(node.pnn, name=node.name) for node in components.state.nodes if node.name)
+    named = []
+    for node in components.state.nodes:
+        fields = {"name": node.name, "site": node.site, "remote": "yes" if node.is_remote else ""}
+        if (round_trip_s := components.state.sites.round_trip_s.get(node.pnn)) and node.is_connected:
+            fields["round_trip_ms"] = f"{1000 * round_trip_s:.0f}"
+        if given := {field: text for field, text in fields.items() if text}:
+            named.append(Profile.of(node.pnn, **given))
     return Reply(data=Profiles(tuple(named)).pack())
 
 

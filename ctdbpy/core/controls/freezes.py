@@ -24,7 +24,11 @@ def _of_database(act: Callable[[Components, Database], _Answer]) -> Handler:
 
 
 def _in_transaction(act: Callable[[Components, Database, int], _Answer]) -> Handler:
-    def handle(components: Components, _request: Request, value: TransDb) -> _Answer:
+    def handle(components: Components, request: Request, value: TransDb) -> _Answer:
+        state = components.state
+        if state.own.is_remote and state.is_recovering and request.pnn != state.leader:
+            # Requests of a former leader may come late over a long line.
+            return refuse(f"node {request.pnn} does not lead this node")
         database = components.state.databases.get(value.db_id)
         if database is None:
             return no_database(value.db_id)
@@ -69,6 +73,8 @@ async def _thaw_if_due(components: Components, database: Database, generation: i
         obstacle = await components.serve_lease.lasting_obstacle(components.runner) or state.recovery_wanted
     if state.is_inactive:
         reason = "this node is banned or stopped"
+    elif state.own.is_remote and state.is_recovering:
+        reason = "this remote node does not take part yet"
     elif state.generation != generation:
         reason = "another recovery has begun since this was asked"
     elif obstacle:

@@ -117,7 +117,9 @@ class Run:
         urgent = [each for each in transfers if each.is_urgent]
         if urgent:
             self._explain(urgent)
-            await self._announce(decision.nodes)
+            await self._announce(
+                decision.nodes, {pnn for each in urgent for pnn in (each.taker, *each.holders)}
+            )
         says: dict[int, dict[str, int]] = {}
         for answer in decision.answers:
             says[answer.pnn] = {ip.address.host: ip.pnn for ip in answer.known}
@@ -231,13 +233,16 @@ class Run:
             self.failures.setdefault(pnn, f"GET_PUBLIC_IPS: {error}")
             return None
 
-    async def _announce(self, nodes: list[int]) -> None:
+    async def _announce(self, nodes: list[int], concerned: set[int | None]) -> None:
         """Tell all nodes that addresses are about to move, and wait until they are ready.
 
-        With `scripts first` they run their event scripts before they answer.
+        With `scripts first` they run their event scripts before they answer. Remote nodes are waited for
+        only if they are concerned.
         """
         replies = [(pnn, self._call(pnn, Control.START_IPREALLOCATE)) for pnn in nodes]
         for pnn, promise in replies:
+            if pnn in self._state.sites.remote and pnn not in concerned:
+                continue
             reply = await promise
             if reply.error:
                 self._note(pnn, Control.START_IPREALLOCATE, reply)

@@ -251,7 +251,7 @@ class Takeovers:
             return False
         active = {node.pnn for node in state.nodes if not node.flags & NodeFlag.INACTIVE}
         members = {pnn for pnn in active if state.nodes[pnn].capabilities & Capability.LMASTER}
-        return members <= set(state.lmasters) <= active
+        return members <= set(state.lmasters) <= active and state.sites.members <= active
 
     def _wait_s(self) -> float:
         """Seconds until no unreachable node can have a lease from this node any more."""
@@ -260,9 +260,10 @@ class Takeovers:
             return 0.0
         waits = [
             state.hearing.link_broken_since_s.get(node.pnn, 0.0) + state.silence_s - state.now_s
-            for node in state.others()
+            for node in state.main_others()
             if not node.is_connected and state.hearing.peers.get(node.pnn) is PeerState.LIVE
         ]
+        waits += map(state.remote_lease_s, state.sites.remote - state.linked)
         return max(waits, default=0.0)
 
     # -- the run ------------------------------------------------------------------------------------------

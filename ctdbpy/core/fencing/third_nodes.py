@@ -32,11 +32,11 @@ class ThirdNodes:
         self._routing = routing
 
     async def ask(self, lost: int) -> dict[int, LeftOut]:
-        """Have all connected nodes leave out a lost one. Returns by pnn the answers of those that hear it."""
+        """Have the main site leave out a lost node. Returns by pnn the answers of those that hear it."""
         asked = {
             pnn: self._routing.call(pnn, Control.LEAVE_OUT, U32.pack(lost), timeout_s=ANSWER_S)
             for pnn in self._state.connected()
-            if pnn not in (self._state.pnn, lost)
+            if pnn not in (self._state.pnn, lost, *self._state.sites.remote)
         }
         heard = {}
         for pnn, answer in asked.items():
@@ -58,5 +58,5 @@ class ThirdNodes:
         # The last heartbeat may be from before the node's last recovery. After `silence_s` a newer one has
         # arrived, or the node would count as silent.
         since_s = max(membership.excluded_since_s[pnn], state.lease.last_pause_s)
-        is_recent = state.now_s - since_s > state.silence_s
+        is_recent = state.now_s - since_s > state.silence_s + state.sites.extra_s.get(pnn, 0.0)
         return LeftOut.GIVEN_UP if sight is PeerState.STILL and is_recent else LeftOut.HEARD

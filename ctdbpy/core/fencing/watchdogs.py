@@ -58,7 +58,7 @@ class Watchdogs:
         asked = {
             pnn: self._routing.call(pnn, Control.GET_SILENCES, timeout_s=ANSWER_S)
             for pnn in state.connected()
-            if pnn != state.pnn
+            if pnn != state.pnn and pnn not in state.sites.remote
         }
         told = {state.pnn: self.silences()}
         for pnn, answer in asked.items():
@@ -87,6 +87,11 @@ class Watchdogs:
         if not watchdog_ms:
             return None
         needed_s = self._state.silence_s + watchdog_ms / 1000 * SLOWER + RESET_S
+        if pnn in self._state.sites.remote:
+            # Only leaders give it leases.
+            sites = self._state.sites
+            ended_s = max(sites.leased_until_s.get(pnn, 0.0), sites.inherited_until_s.get(pnn, 0.0))
+            return max(0.0, ended_s + needed_s - self._state.now_s)
         silent: list[int] = []
         for teller in sorted(about, key=lambda each: about[each].since_ms, reverse=True):
             silent.append(teller)

@@ -96,12 +96,14 @@ class Agreeing:
     # -- facts --------------------------------------------------------------------------------------
 
     def _ours(self) -> list[int]:
-        """Nodes that can take part in agreements, this one included."""
+        """Nodes that can take part in agreements, this one included. Remote nodes only learn of them."""
         state = self._state
         return [
             pnn
             for pnn in state.connected()
-            if (profile := state.profiles.get(pnn)) is not None and AGREES in profile.features
+            if pnn not in state.sites.remote
+            and (profile := state.profiles.get(pnn)) is not None
+            and AGREES in profile.features
         ]
 
     def _newest(self) -> Agreement:
@@ -142,7 +144,7 @@ class Agreeing:
         """What prevents the next step, "" if nothing does."""
         state = self._state
         coming, connected = own.coming or state.wanted, state.connected()
-        old = [pnn for pnn in connected if pnn not in self._ours()]
+        old = [pnn for pnn in connected if pnn not in self._ours() and pnn not in state.sites.remote]
         if old:
             return f"node {_names(old)} runs a release that cannot take part in the change; upgrade it"
         if not own.number:

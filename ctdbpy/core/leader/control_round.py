@@ -56,15 +56,20 @@ class ControlRound:
         routing: Routing,
         generation: int,
         limits: Mapping[int, float] = _NO_LIMITS,
+        *,
+        side: int = 0,
     ) -> None:
-        """limits: by pnn, the time limit for one step on that node, if it is shorter than RecoverTimeout."""
+        """limits: by pnn, the time limit for one step on that node, if it is shorter than RecoverTimeout.
+
+        side: for requests beside a recovery, a counter that keeps their srvids apart.
+        """
         self.state = state
         self.runner = runner
         self._routing = routing
         self._limits = limits
         # Other leaders and other recoveries use other srvids, so their late messages are not received here.
         self._first_srvid = (state.pnn & 0xFF) << 24 | (generation & 0xFF) << 16
-        self._last_srvid = 0
+        self._last_srvid = 0x8000 + side % 0x100 * 0x40 if side else 0
 
     @property
     def timeout_s(self) -> float:

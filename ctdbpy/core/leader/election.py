@@ -102,7 +102,12 @@ class Election:
             self._state.log(LogLevel.WARNING, f"ignored an invalid leader broadcast: {reason}")
             return
         state = self._state
-        if leader == NOBODY:
+        if source in state.sites.remote:
+            return
+        if state.own.is_remote:
+            if source in (leader, state.leader):
+                self.obey(source if source == leader else NOBODY)
+        elif leader == NOBODY:
             self._nobody_heard(source)
         elif leader == state.pnn or state.peer(leader) is None:
             return
@@ -120,6 +125,13 @@ class Election:
                 state.log(LogLevel.NOTICE, f"leader is node {leader}")
             self._end_round()
             self._follow(leader)
+
+    def obey(self, leader: int) -> None:
+        """Follow this leader, or none. A remote node takes no part in elections."""
+        if leader not in (NOBODY, self._state.leader):
+            self._state.log(LogLevel.NOTICE, f"leader is node {leader}")
+        self._end_round()
+        self._follow(leader)
 
     def _nobody_heard(self, source: int) -> None:
         """A node reports that it knows no leader: it has resigned, or is looking for one."""
@@ -164,6 +176,8 @@ class Election:
         state = self._state
         if theirs.pnn == state.pnn or state.peer(theirs.pnn) is None:
             return
+        if state.own.is_remote or theirs.pnn in state.sites.remote:
+            return
         if not self.in_progress:
             if self._has_live_leader and theirs.pnn != state.leader:
                 self._tell_leader(theirs.pnn)
@@ -185,7 +199,7 @@ class Election:
         elif self.in_progress and pnn not in self._shown:
             self._shown.add(pnn)
             state.send_message(pnn, SRVID_ELECTION, self._claim().pack())
-        elif all(node.is_connected for node in state.others()):
+        elif all(node.is_connected for node in state.main_others()):
             self._listen_for(SHORT_WAIT_S)
 
     def link_down(self, pnn: int) -> None:
@@ -198,7 +212,7 @@ class Election:
                 self._judge()
             elif state.can_lead():
                 self.force(f"leader {pnn} cannot be reached any more")
-            else:
+            elif not state.own.is_remote:
                 # The old leader's silence ended this node's lease. It usually gets one without that leader
                 # within moments, and can claim then.
                 self._begin_round()
@@ -211,14 +225,14 @@ class Election:
     def force(self, reason: str) -> None:
         """Call an election. Does nothing while one is under way."""
         state = self._state
-        if self.in_progress:
+        if self.in_progress or state.own.is_remote:
             return
         self._say(f"election: {reason}")
         state.set_recmode(RecoveryMode.ACTIVE, "an election begins")
         self._begin_round()
         self._broadcast_s = None
         self._silence_s = None
-        self._shown.update(node.pnn for node in state.others() if node.is_connected)
+        self._shown.update(node.pnn for node in state.main_others() if node.is_connected)
         state.send_message(BROADCAST_CONNECTED, SRVID_LEADER, U32.pack(NOBODY))
         state.send_message(BROADCAST_ALL, SRVID_ELECTION, self._claim().pack())
         self._judge()
@@ -241,7 +255,7 @@ class Election:
             self.resign(
                 state.lock.doubt or state.unfit or "it has no lease, is inactive, or is not allowed to lead"
             )
-        elif not state.others():
+        elif not state.main_others():
             if not self._leads and not self._is_taking:
                 state.leader = state.pnn
                 self._take_lead()
@@ -302,7 +316,7 @@ class Election:
         self._forget_leader()
         self._end_round()
         self._broadcast_s = None
-        self._silence_s = state.now_s + state.config.leader_timeout_s if state.others() else None
+        self._silence_s = state.now_s + state.config.leader_timeout_s if state.main_others() else None
         self._send_worst_claim()
 
     # -- an election ----------------------------------------------------------------------------
@@ -334,14 +348,14 @@ class Election:
         if leader != state.pnn:
             return
         self._show_claim()
-        others = {node.pnn for node in state.others() if node.is_connected}
+        others = {node.pnn for node in state.main_others() if node.is_connected}
         if others <= {pnn for pnn, claim in self._claims.items() if claim.priority_time != NOT_NOW}:
             self._end()
 
     def _show_claim(self) -> None:
         """Send this node's claim to every linked node that has not received it."""
         state = self._state
-        for node in state.others():
+        for node in state.main_others():
             if node.is_connected and node.pnn not in self._shown:
                 self._shown.add(node.pnn)
                 state.send_message(node.pnn, SRVID_ELECTION, self._claim().pack())
@@ -382,10 +396,12 @@ class Election:
         self._take_again_s = state.now_s + wait_s
         if self._leads:
             return
-        if outcome is not LockOutcome.CONTENDED and any(node.is_connected for node in state.others()):
+        if outcome is not LockOutcome.CONTENDED and any(node.is_connected for node in state.main_others()):
             self._say(f"cannot lead without the cluster lock: {text or outcome.value}")
             self._yield()
-        elif state.quorum is not Quorum.MAJORITY or len(state.others()) < 2 or not state.agreement.number:
+        elif (
+            state.quorum is not Quorum.MAJORITY or len(state.main_others()) < 2 or not state.agreement.number
+        ):
             # Nodes that have never agreed on a quorum cannot know whether the lock holder uses the same one.
             self._say(f"cannot lead without the cluster lock: {text or outcome.value}")
         elif self._refusals > LOCK_REFUSALS:

@@ -68,7 +68,7 @@ class Fitness:
             return
         culprit = next(iter(self._culprits)) if len(self._culprits) == 1 else None
         has_tried = self._rest_s > REST_S[0]
-        if culprit not in (None, state.pnn) and (len(state.active()) > 2 or has_tried):
+        if culprit not in (None, state.pnn) and (len(state.main_active()) > 2 or has_tried):
             self._failures = 0
             self._bans.blame(culprit, self._bans.limit, f"no recovery succeeds with it: {failure}")
         elif self._others():

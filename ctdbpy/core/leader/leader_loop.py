@@ -65,6 +65,7 @@ class LeaderLoop:
         self._routing = routing
         self._election = election
         self._recovery = recovery
+        self._remote = recovery.remote
         self._returns = returns
         self._looking: Procedure[None] | None = None
         self._seen: object = None
@@ -106,6 +107,7 @@ class LeaderLoop:
         """Look again if a fact that this node knows has changed. Stop if this node no longer leads."""
         state = self._state
         leads = state.is_leader and not self._election.in_progress and state.can_lead()
+        self._remote.settle(leads=leads)
         if not leads:
             self._due_s = None
             self._seen = None
@@ -125,6 +127,7 @@ class LeaderLoop:
             state.capabilities,
             state.generation,
             state.runstate,
+            self._remote.reason,
         )
         if facts != self._seen:
             self._seen = facts
@@ -145,6 +148,7 @@ class LeaderLoop:
 
     def wanted_elsewhere(self, pnn: int) -> None:
         """A node asks for a recovery. Look at once: its recovery mode is then a reason to recover."""
+        self._remote.asks_for_recovery(pnn)
         if self._state.is_leader and not self._recovering:
             self._seen = None
         self._state.log(LogLevel.INFO, f"node {pnn} asks for a recovery")
@@ -166,7 +170,7 @@ class LeaderLoop:
 
     async def _work(self) -> None:
         state = self._state
-        members = self._members()
+        members, remote = self._members(), self._remote.reason
         again_s = state.now_s + max(state.tunables.recover_interval, 1)
         if state.is_recovering:
             await self._runner.limit(self._election.retake_lock(), LOCK_WAIT_S, None)
@@ -183,17 +187,25 @@ class LeaderLoop:
                 may_compare=self.may_compare,
                 members=state.membership.taken_in,
             )
+            reason = reason or self._remote.reason
             if not reason and self.may_compare:
                 reason = self._agreeing.reason()
             wait_s = max(self._mesh.look(views), wait_for_links(state) if reason else 0.0)
-            if {view.pnn for view in views if view.is_active} != set(state.active()):
+            if {view.pnn for view in views if view.is_active} != set(state.main_active()):
                 # A node came or went after the nodes were asked. The map and the members have to come from
                 # one look, so look again.
                 again_s = state.now_s
             elif wait_s > 0:
                 again_s = state.now_s + wait_s
+            elif reason and await self._remote.stop(reason):
+                again_s = state.now_s
+            elif reason and (wait_s := self._remote.wait_s()) > 0:
+                again_s = state.now_s + wait_s
             elif reason and (lost := self._fencing.lost(self._serving(views))):
                 await self._fence(lost)
+                again_s = state.now_s
+            elif reason and self._remote.can_reclaim(reason):
+                await self._remote.reclaim()
                 again_s = state.now_s
             elif reason:
                 self._recovering = True
@@ -203,11 +215,12 @@ class LeaderLoop:
                 is_done = await self._recovery.run(reason, lmasters_of(views, state.pnn), seen)
                 self._recovery_over()
                 again_s = state.now_s
-                if is_done or not self._returns.due(state.active()):
+                if is_done or not self._returns.due(state.main_active()):
                     again_s += max(state.tunables.recover_interval, 1)
         self._looking = None
         # If the members changed during this look, look again at once. Otherwise wait for the next interval.
-        self._due_s = max(again_s, state.now_s) if self._members() == members else state.now_s
+        is_same = self._members() == members and self._remote.reason in ("", remote)
+        self._due_s = max(again_s, state.now_s) if is_same else state.now_s
 
     async def _fence(self, lost: tuple[int, ...]) -> None:
         """Have lost nodes fenced, but only if this node certainly still leads."""
@@ -236,9 +249,9 @@ class LeaderLoop:
     # -- what the nodes report ------------------------------------------------------------------------
 
     async def _views(self) -> tuple[NodeView, ...] | None:
-        """Ask every connected node about itself. None if one does not answer: its link soon shows why."""
+        """Ask the main site's nodes for their state. None if one does not answer: its link soon shows why."""
         state = self._state
-        asked = [node for node in state.others() if node.is_connected]
+        asked = [node for node in state.main_others() if node.is_connected]
         before = {node.pnn: node.flags for node in state.nodes}
         timeout_s = state.tunables.recover_timeout
         answers = {
@@ -314,7 +327,7 @@ class LeaderLoop:
             if old != view.flags or any(flags != view.flags for flags in known):
                 change = NodeFlagChange(view.pnn, int(view.flags), int(old)).pack()
                 for pnn in state.connected():
-                    if pnn not in (state.pnn, view.pnn):
+                    if pnn not in (state.pnn, view.pnn, *state.sites.remote):
                         self._routing.call(pnn, Control.MODIFY_FLAGS, change)
 
 

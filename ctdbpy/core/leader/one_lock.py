@@ -89,6 +89,9 @@ class OneLock:
         hold = self._hold_of(leader)
         against = in_favour = 0
         for pnn, profile in state.profiles.items():
+            if pnn in state.sites.remote:
+                # What a remote node finds must not stop the main site.
+                continue
             view, disk = profile.lock, profile.lock_disk
             if pnn == state.pnn:
                 view, disk = state.lock.view, state.lock.disk
@@ -235,6 +238,7 @@ class OneLock:
         state = self._state
         views = self._free_views(state.pnn)
         finders = {pnn for pnn, each in state.profiles.items() if each.lock in views and not each.lock_disk}
+        finders -= state.sites.remote
         is_new = not finders <= self._answered
         # A node that has seen the lock held is removed. If it finds the lock free again later, that is a new
         # reason to take the lock anew.

@@ -164,7 +164,7 @@ def wait_for_links(state: State) -> float:
     second; to wait longer would not help.
     """
     waits = [0.0]
-    for node in state.others():
+    for node in state.main_others():
         has_left = bool(node.flags & (NodeFlag.STOPPED | NodeFlag.BANNED))
         if not node.is_connected and not has_left and state.hearing.peers.get(node.pnn) in HEARD:
             since_s = max(

@@ -23,15 +23,16 @@ from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.control_round import ControlRound, Failed, Step, decode_reply
 from ctdbpy.core.leader.generations import is_later, latest
 from ctdbpy.core.leader.pulls import MergedRecords, Pull
+from ctdbpy.core.leader.remote_copies import Fetched
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32, U64, Str0
-from ctdbpy.wire.constants import LMASTER_ANY, ControlFlag, DbFlag
+from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
-_ATTACH = {
+ATTACH = {
     DbFlag(0): Control.DB_ATTACH,
     DbFlag.PERSISTENT: Control.DB_ATTACH_PERSISTENT,
     DbFlag.REPLICATED: Control.DB_ATTACH_REPLICATED,
@@ -40,6 +41,7 @@ KINDS = DbFlag.PERSISTENT | DbFlag.REPLICATED
 
 _NO_LIMITS: Final[Mapping[int, float]] = MappingProxyType({})
 _NO_GENERATIONS: Final[Mapping[int, Mapping[int, int]]] = MappingProxyType({})
+_NO_REMOTE: Final[Mapping[int, Fetched]] = MappingProxyType({})
 _NO_COPIES: Final[Mapping[int, frozenset[int]]] = MappingProxyType({})
 
 
@@ -63,6 +65,7 @@ class Rebuild(ControlRound):
     as C daemons do not report generations. A node with an entry runs this program: it can be sent several
     requests at once, even if they depend on each other.
     left: by node, the databases of which its copy counts, as it was when that node was banned or stopped.
+    remote: the copies of remote nodes. These nodes do not get the result; `generations` has them, too.
     """
 
     def __init__(
@@ -76,6 +79,7 @@ class Rebuild(ControlRound):
         generations: Mapping[int, Mapping[int, int]] = _NO_GENERATIONS,
         limits: Mapping[int, float] = _NO_LIMITS,
         left: Mapping[int, frozenset[int]] = _NO_COPIES,
+        remote: Mapping[int, Fetched] = _NO_REMOTE,
     ) -> None:
         super().__init__(state, runner, routing, generation, limits)
         self._jobs = jobs
@@ -84,6 +88,9 @@ class Rebuild(ControlRound):
         self._generation = generation
         self._generations = generations
         self._left = left
+        self._remote = remote
+        #: By remote node and database: the generation of a copy that is not outdated.
+        self.current: dict[int, dict[int, int]] = {}
         self._told_stale: set[int] = set()
 
     async def rehearse(self, pnn: int) -> None:
@@ -116,7 +123,8 @@ class Rebuild(ControlRound):
         prepared = [self._prepare(pnn, wanted, table, pnn in sources, srvid) for pnn in self._nodes]
         left = [pnn for pnn, db_ids in self._left.items() if wanted.db_id in db_ids]
         saved = [self._save(pnn, wanted, table) for pnn in left if pnn not in self._nodes]
-        await self.runner.gather("prepare", [table.begun(), *prepared, *saved])
+        remote = [self._add_remote(pnn, wanted, table) for pnn in sources if pnn in self._remote]
+        await self.runner.gather("prepare", [table.begun(), *prepared, *saved, *remote])
         count = await table.spread(self._others, srvid)
         await self._confirm(wanted, count)
         last = [(Control.DB_TRANSACTION_COMMIT, transaction), (Control.DB_THAW, number)]
@@ -132,7 +140,7 @@ class Rebuild(ControlRound):
         holder = wanted.holders[0]
         reply = (await self.all([holder], Control.GET_DBNAME, U32.pack(wanted.db_id)))[holder]
         name = decode_reply(Str0, reply, f"the name of database {wanted.db_id:#010x}", holder)
-        opcode = _ATTACH[wanted.flags & KINDS]
+        opcode = ATTACH[wanted.flags & KINDS]
         await self.all(lacking, opcode, Str0.pack(name), flags=ControlFlag.ATTACH_RECOVERY)
 
     async def _sources(self, wanted: DatabaseToRebuild) -> list[int]:
@@ -147,19 +155,51 @@ class Rebuild(ControlRound):
         seqnums = {
             pnn: decode_reply(U64, reply, "its sequence number", pnn) for pnn, reply in replies.items()
         }
-        return [max(self._nodes, key=lambda pnn: (seqnums[pnn], -pnn))]
+        best = max(self._nodes, key=lambda pnn: (seqnums[pnn], -pnn))
+        is_empty = not seqnums[best]
+        for pnn, fetched in self._remote.items():
+            if (copy := fetched.copies.get(wanted.db_id)) is None:
+                continue
+            ours, theirs = self._latest(self._nodes, wanted.db_id), self._latest([pnn], wanted.db_id)
+            is_current = theirs != INVALID_GENERATION and not is_later(ours, theirs)
+            if is_current and theirs == self._latest([best], wanted.db_id):
+                self.current.setdefault(pnn, {})[wanted.db_id] = copy.generation
+            # Its clients may have seen a commit that only a dead leader had stored.
+            if (is_current or is_empty) and copy.number > seqnums[best] and pnn in self.state.linked:
+                best, seqnums[pnn] = pnn, copy.number
+        return [best]
+
+    def _latest(self, nodes: list[int], db_id: int) -> int:
+        return latest(self._generations.get(pnn, {}).get(db_id, INVALID_GENERATION) for pnn in nodes)
+
+    async def _add_remote(self, pnn: int, wanted: DatabaseToRebuild, table: MergedRecords) -> None:
+        """Get a remote node's copy into the table. Only volatile records are here already."""
+        if wanted.is_volatile:
+            for ended in [table.add(pnn, each) for each in self._remote[pnn].buffers[wanted.db_id]]:
+                await table.count(ended, pnn)
+            return
+        pull = Pull(self, table, wanted.db_id, pnn)
+        try:
+            await pull.complete((await self.all([pnn], Control.DB_PULL, pull.request))[pnn])
+        finally:
+            pull.end()
 
     def _fresh(self, db_id: int) -> list[int]:
         """Which nodes' copies of a volatile database count: all that are not known to be outdated."""
         known = {pnn: found[db_id] for pnn, found in self._generations.items() if db_id in found}
-        last = latest(known[pnn] for pnn in self._nodes if pnn in known)
-        stale = [pnn for pnn in self._nodes if pnn in known and is_later(last, known[pnn])]
+        nodes = self._nodes + [
+            pnn
+            for pnn, fetched in self._remote.items()
+            if known.get(pnn, INVALID_GENERATION) != INVALID_GENERATION and fetched.copies[db_id].number
+        ]
+        last = self._latest(nodes, db_id)
+        stale = [pnn for pnn in nodes if pnn in known and is_later(last, known[pnn])]
         for pnn in stale:
             if pnn not in self._told_stale:
                 self._told_stale.add(pnn)
                 text = f"node {pnn} brings stale copies, for example of database {db_id:#010x}"
                 self.state.log(LogLevel.NOTICE, f"{text}: others recovered without it, so these do not count")
-        return [pnn for pnn in self._nodes if pnn not in stale]
+        return [pnn for pnn in nodes if pnn not in stale]
 
     def _table(self, wanted: DatabaseToRebuild, sources: list[int]) -> MergedRecords:
         """The table in which copies are merged. It begins with this node's own copy, if that counts."""

@@ -17,6 +17,7 @@ from ctdbpy.core.leader.fitness import Fitness
 from ctdbpy.core.leader.generations import following, latest
 from ctdbpy.core.leader.left_copies import LEFT_STEP_S, that_count
 from ctdbpy.core.leader.rebuild import KINDS, DatabaseToRebuild, Rebuild
+from ctdbpy.core.leader.remote_nodes import RemoteNodes
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.profiles import pass_on
 from ctdbpy.core.membership.returns import Returns
@@ -46,6 +47,7 @@ class Recovery:
         fencing: Fencing,
         agreeing: Agreeing,
         fitness: Fitness,
+        remote: RemoteNodes,
     ) -> None:
         self._state = state
         self._runner = runner
@@ -56,6 +58,7 @@ class Recovery:
         self._fencing = fencing
         self._agreeing = agreeing
         self.fitness = fitness
+        self.remote = remote
 
     async def run(self, reason: str, lmasters: tuple[int, ...], seen: tuple[int, ...]) -> bool:
         """Recover the cluster. Returns False if a step failed; the nodes then stay in recovery mode.
@@ -67,9 +70,10 @@ class Recovery:
         state.log(LogLevel.NOTICE, f"recovery begins: {reason}")
         state.note("recovery", state.pnn, reason)
         state.recovery_wanted = ""
-        nodes = state.active()
+        nodes = state.main_active()
         pass_on(state, nodes)
-        asking = self._generations(state.connected(), Control.GET_LEFT_GENERATIONS, LEFT_STEP_S)
+        near = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
+        asking = self._generations(near, Control.GET_LEFT_GENERATIONS, LEFT_STEP_S)
         asked = self._runner.spawn("left copies", asking)
         copies = await self._generations(nodes, Control.GET_DB_GENERATIONS, state.tunables.recover_timeout)
         left = await asked
@@ -78,6 +82,9 @@ class Recovery:
             # It is still needed, whichever node leads next.
             state.want_recovery(reason)
             return False
+        remote = self.remote.fetched()
+        for pnn, fetched in remote.items():
+            copies[pnn] = {db_id: each.generation for db_id, each in fetched.copies.items() if each.number}
         generation = self._next_generation(seen, copies)
         worth = self._worth(copies)
         limits = self._returns.step_limits(nodes)
@@ -91,6 +98,7 @@ class Recovery:
             worth,
             {pnn: LEFT_STEP_S for pnn in left if pnn not in nodes} | limits,
             that_count(left, copies, worth),
+            remote,
         )
         is_over = False
         try:
@@ -112,10 +120,14 @@ class Recovery:
             await rebuild.all(nodes, Control.END_RECOVERY)
         except Failed as failure:
             state.log(LogLevel.ERROR, f"recovery failed: {failure}")
+            if failure.pnn is not None and failure.pnn in state.sites.remote:
+                self.remote.discard(failure.pnn)
+                return False
             self.fitness.failed(failure)
             if failure.pnn is not None and (failure.is_late or not is_over):
                 self._find_fault(failure.pnn, failure)
             return False
+        self.remote.recovered(rebuild.current)
         self._bans.forgive()
         self.fitness.recovered()
         state.send_message(BROADCAST_CONNECTED, SRVID_RECONFIGURE, b"")

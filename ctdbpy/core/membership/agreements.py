@@ -58,6 +58,11 @@ class Agreements:
             state.note("quorum", state.pnn, f"to serve, nodes need {agreement}")
         return ""
 
+    def follow(self, agreement: Agreement) -> None:
+        """Follow an agreement that is in force already, and write it to disk afterwards."""
+        self._state.agree(agreement)
+        self._again_s = self._state.now_s
+
     def kept(self, kept: AgreementKept) -> None:
         """An agreement was written to disk, or could not be."""
         self._writes.resolve(kept.keep_id, kept.error)

@@ -32,7 +32,14 @@ class Configuration:
         state = self._state
         look_id, promise = self._looks.new()
         nodes = tuple(
-            NodeAddress(node.pnn, node.address, bool(node.flags & NodeFlag.DELETED)) for node in state.nodes
+            NodeAddress(
+                node.pnn,
+                node.address,
+                bool(node.flags & NodeFlag.DELETED),
+                site=node.site,
+                is_remote=state.lines[node.pnn].is_remote,
+            )
+            for node in state.nodes
         )
         unheard = tuple(
             node.pnn

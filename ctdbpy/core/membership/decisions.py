@@ -23,16 +23,27 @@ class Decisions:
     def __init__(self, state: State) -> None:
         self._state = state
         self._known: set[int] = set()
+        self._remote: set[int] = set()
 
     def settle(self) -> None:
         """Tell what the last recovery has changed."""
         state = self._state
+        if state.sites.remote and not state.is_recovering:
+            self._settle_remote()
         now = state.membership.taken_in
         if now is self._known or state.is_recovering:
             return
         before, self._known = self._known, now
         for pnn in sorted((before ^ now) - {state.pnn}):
             self._tell(pnn, is_up=pnn in now)
+
+    def _settle_remote(self) -> None:
+        """Remote nodes are out for a moment after each recovery. Only inactive ones count as down."""
+        state = self._state
+        before = self._remote
+        self._remote = before.intersection(state.active()) | state.sites.members
+        for pnn in sorted((before ^ self._remote) - {state.pnn}):
+            self._tell(pnn, is_up=pnn in self._remote)
 
     def _tell(self, pnn: int, *, is_up: bool) -> None:
         state = self._state

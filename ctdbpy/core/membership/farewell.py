@@ -37,6 +37,7 @@ class Farewell:
         self._routing = routing
         self._flags = flags
         self._recovered: Promise[None] = Promise()
+        self._was_told = False
 
     async def say(self) -> None:
         """Become inactive, and wait until the others have recovered without this node."""
@@ -60,14 +61,18 @@ class Farewell:
             state.emit(Unlisten(SRVID_RECONFIGURE))
 
     def _has_successors(self) -> bool:
-        return any(node.is_active for node in self._state.others())
+        return any(node.is_active for node in self._state.main_others())
 
     def _heard(self, _pnn: int, _data: bytes) -> None:
+        self._was_told = True
         self._recovered.resolve(None)
 
     async def _is_left_out(self) -> bool:
         """Whether the recovery that is done was one without this node. An earlier one may have ended last."""
         self._recovered = Promise()
+        if self._state.own.is_remote:
+            # It is in no map. The leader fetches its records before each recovery.
+            return self._was_told
         if self._state.leader in (NOBODY, self._state.pnn):
             return False
         reply = await self._routing.call(self._state.leader, Control.GETVNNMAP, timeout_s=LOOK_S)

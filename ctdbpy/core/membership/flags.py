@@ -69,7 +69,8 @@ class Flags:
         flags = NodeFlag(change.new_flags & _KNOWN & ~NodeFlag.DISCONNECTED)
         says = SAYS_SO if source == change.pnn else f"node {source} says so"
         changed = state.set_flags(change.pnn, flags, says)
-        if changed and not flags and state.runstate < RunState.STARTUP:
+        is_near = not (node.is_remote or state.own.is_remote)
+        if changed and is_near and not flags and state.runstate < RunState.STARTUP:
             state.want_recovery(f"node {change.pnn} became healthy while this node starts")
         return True
 
@@ -99,7 +100,7 @@ class Flags:
             return
         if state.leader == self._waits_for or not self._is_frozen:
             self._leaderless_until_s = None
-        elif not any(node.is_active for node in state.others()):
+        elif not any(node.is_active for node in state.main_others()):
             self.ban(0, "no other node is active")
         elif state.leader != NOBODY and not state.is_electing:
             self.ban(0, f"node {state.leader} leads now, and decides anew")

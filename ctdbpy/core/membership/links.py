@@ -20,8 +20,10 @@ from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.procedures import Pending, Promise
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import DEAD, HEARD, State
+from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import Capability, NodeFlag
 from ctdbpy.wire.link_security import LinkStates
+from ctdbpy.wire.srvids import SRVID_REMOTE_LOST
 
 #: A link that was refused because of the node's version is not tried again before, unless the node restarts.
 REFUSED_S: Final = 60.0
@@ -86,11 +88,24 @@ class Links:
         self._state.set_flags(pnn, flags, reason)
         self._heard.pop(pnn, None)
         self._routing.node_gone(pnn)
+        if node.is_remote or self._state.own.is_remote:
+            self._far_link_broke(pnn, reason)
+            return
         takes_part = self._state.is_recovering or pnn in self._state.membership.taken_in
         if was_active and takes_part and not self._state.is_inactive and not self._is_left_out(pnn):
             # Packets under way are lost, however quickly the link returns. Calls that wait for them are
             # repeated only in a new generation.
             self._state.want_recovery(f"the link to node {pnn} broke: {reason}")
+
+    def _far_link_broke(self, pnn: int, reason: str) -> None:
+        """A remote member has lost packets. The main site serves on until the leader is ready to recover."""
+        state = self._state
+        text = f"the link between nodes {state.pnn} and {pnn} broke: {reason}"
+        if state.own.is_remote:
+            if not state.is_recovering and pnn in state.sites.members | state.membership.taken_in:
+                state.want_recovery(text)
+        elif pnn in state.sites.members and state.is_led:
+            state.send_message(state.leader, SRVID_REMOTE_LOST, U32.pack(pnn))
 
     def _is_left_out(self, pnn: int) -> bool:
         """True if the recovery under way already goes on without this node."""

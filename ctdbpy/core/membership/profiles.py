@@ -14,6 +14,7 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
+from ctdbpy.wire.constants import Capability
 from ctdbpy.wire.profiles import Profile, Profiles
 from ctdbpy.wire.srvids import SRVID_PROFILES
 
@@ -25,6 +26,11 @@ FEATURES: Final = (AGREES,)
 
 def own_profile(state: State) -> Profile:
     """What this node tells about itself. See `wire.profiles` for how to add a field."""
+    generation, shut_out = state.sites.shut_out
+    rare = {
+        "lmaster": "" if state.capabilities & Capability.LMASTER else "no",
+        "shut_out": " ".join(map(str, (generation, *sorted(shut_out)))) if shut_out else "",
+    }
     return Profile.of(
         state.pnn,
         version=state.config.release,
@@ -43,6 +49,7 @@ def own_profile(state: State) -> Profile:
         watchdog=str(state.config.watchdog_ms or ""),
         kernel=state.config.kernel,
         disk=state.disk.state.value if state.disk.state is not None else "",
+        **{name: text for name, text in rare.items() if text},
     )
 
 
@@ -67,7 +74,7 @@ class NodeProfiles:
         facts = (
             *(state.agreement, state.wanted, state.agreement_waits, state.is_leader),
             *(state.lock.view, state.lock.doubt, state.lock.disk, state.failing, state.unfit),
-            *(state.link_states, state.keys, state.disk.state),
+            *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
         )
         if facts != self._facts:
             self._facts = facts
@@ -104,6 +111,12 @@ class NodeProfiles:
             elif source == state.leader and state.peer(entry.pnn) is not None:
                 # What the node has said itself is at least as new.
                 state.profiles.setdefault(entry.pnn, entry)
+
+
+def was_shut_out(state: State, pnn: int, generation: int) -> bool:
+    """True if some node says that this generation went on without the remote node `pnn`."""
+    said = (profile.get("shut_out").split() for profile in state.profiles.values())
+    return any(words[:1] == [str(generation)] and str(pnn) in words[1:] for words in said)
 
 
 def pass_on(state: State, nodes: Iterable[int]) -> None:

@@ -250,9 +250,13 @@ class SelfReports:
 
 def _why_suspended(state: State) -> str:
     """Why this node is suspended, "" if it is not. If nodes are missing for a majority, that comes first."""
+    if state.lease.suspended and state.own.is_remote:
+        if any(node.is_connected for node in state.main_others()):
+            return state.lease.suspended
+        return f"site '{state.own.site}' is cut off from the main site '{state.sites.main}'"
     if not state.lease.suspended or state.quorum is not Quorum.MAJORITY:
         return state.lease.suspended
-    total, up = len(state.others()) + 1, sum(node.is_connected for node in state.others()) + 1
+    total, up = len(state.main_others()) + 1, sum(node.is_connected for node in state.main_others()) + 1
     needed = total // 2 + 1
     if up >= needed:
         return state.lease.suspended

@@ -94,8 +94,9 @@ class Returns:
     def down(self, pnn: int) -> None:
         """The link to a node broke: count that as a failure, unless the node said that it shuts down."""
         state = self._state
-        if pnn in state.leaving:
-            # An administrator stops or restarts it.
+        if pnn in state.leaving or state.nodes[pnn].is_remote:
+            # An administrator stops or restarts it. Or it is at another site, so that its return holds up no
+            # node here.
             return
         past = self._past.setdefault(
             pnn, _Past(joined_s=state.started_s if pnn in state.membership.taken_in else None)
@@ -171,7 +172,7 @@ class Returns:
                     past.joined_s = state.now_s
         if state.is_leader:
             self._look_at_itself()
-        if state.is_leader and not self._is_enough(state.active()):
+        if state.is_leader and not self._is_enough(state.main_active()):
             for pnn in [pnn for pnn, past in self._past.items() if past.is_told and not past.is_over]:
                 self._past[pnn].is_over = True
                 self._bans.order(pnn, 0, "it is needed for a majority")

@@ -57,6 +57,8 @@ class ServeLease:
         state.lease.is_held = False
         if state.quorum is Quorum.NONE:
             return
+        if text and state.own.is_remote:
+            text = "no leader of the main site has renewed it in time"
         if text and state.lease.suspended == _NO_LEASE:
             state.lease.suspended = f"no lease: {text}"
             if state.recovery_wanted == _NO_LEASE:
@@ -91,7 +93,7 @@ class ServeLease:
         state = self._state
         if state.is_inactive:
             return
-        if state.runstate < RunState.STARTUP:
+        if state.runstate < RunState.STARTUP and not state.own.is_remote:
             if not state.is_recovering:
                 # The first recovery has just ended. Without another one, the engine executes no call.
                 state.want_recovery(reason)
@@ -142,7 +144,7 @@ class ServeLease:
 
         A node that has just returned gets its leases within that time.
         """
-        until_s = self._state.now_s + PATIENCE_S
+        until_s = self._state.now_s + PATIENCE_S + self._state.sites.extra_s.get(self._state.leader, 0.0)
         while (obstacle := self.obstacle()) and self._state.now_s < until_s:
             await runner.limit(self.sight_changes(), until_s - self._state.now_s, None)
         return obstacle
@@ -186,6 +188,7 @@ class ServeLease:
             still=self._stands_still(),
             generation=state.generation,
             keeps=state.keeps_addresses,
+            far=self._far() if state.sites.extra_s else (),
         )
         if told != self._told:
             self._told = told
@@ -193,14 +196,23 @@ class ServeLease:
                 state.lease.is_held = True
             state.emit(told)
 
+    def _far(self) -> tuple[tuple[int, int, bool], ...]:
+        sites = self._state.sites
+        return tuple((pnn, round(1000 * each), pnn in sites.leased) for pnn, each in sites.extra_s.items())
+
     def _needed(self, leads: bool, leased: tuple[int, ...]) -> int:
         """How many other nodes have to confirm that they hear this one."""
         state = self._state
+        if state.own.is_remote:
+            # Only its leader gives a remote node a lease. Without a leader it needs one that none can give.
+            return 0 if leads else 1
+        if state.sites.remote:
+            leased = tuple(pnn for pnn in leased if pnn not in state.sites.remote)
         needed = state.agreement.others_needed(state.pnn, leased)
         if state.quorum is Quorum.LOCK and not leads:
             # The next holder of the lock will go on without the nodes that it does not hear. It may be any
             # node, so every connected one has to confirm.
-            needed = max(needed, len(state.linked))
+            needed = max(needed, len(state.linked - state.sites.remote))
         return needed
 
     def _leader_lost(self) -> None:
@@ -210,9 +222,9 @@ class ServeLease:
         end.
         """
         state = self._state
-        if state.quorum is not Quorum.LOCK:
+        if state.quorum is not Quorum.LOCK or state.own.is_remote:
             return
-        for node in state.others():
+        for node in state.main_others():
             has_left = node.flags & _LEAVING or state.hearing.peers.get(node.pnn) is PeerState.GONE
             if not node.is_connected and not has_left:
                 self.suspend(f"no node leads, and node {node.pnn}, which cannot be reached, may lead next")
@@ -241,9 +253,9 @@ class ServeLease:
         for them to freeze their databases.
         """
         state = self._state
-        if state.quorum is Quorum.NONE:
+        if state.quorum is Quorum.NONE or state.own.is_remote:
             return 0.0
-        leaving = [node.pnn for node in state.others() if node.is_connected and node.flags & _LEAVING]
+        leaving = [node.pnn for node in state.main_others() if node.is_connected and node.flags & _LEAVING]
         self._leaving_s = {
             pnn: self._leaving_s.get(pnn, state.now_s)
             for pnn in leaving

@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Transactions on persistent and replicated databases: each node stores a client's changes.
 
+No commit waits for remote nodes (`remote_commits`). Their clients have the leader commit. So the main site
+has all of a transaction or nothing, whenever the line is cut.
+
 Source: docs/reference 7.6.
 """
 
@@ -8,10 +11,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.core.effects import JobKind
+from ctdbpy.core.effects import DropClient, JobKind
 from ctdbpy.core.jobs import Jobs, Outcome
 from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.records.commit_numbers import number_after, read_number
 from ctdbpy.core.records.pushes import Pushes
+from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.requests import OK, Reply, refuse
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Client, Database, State
@@ -22,6 +27,13 @@ from ctdbpy.wire.controls import Control
 COMMIT_ENDED_BY_RECOVERY: Final = 2
 ENDED_BY_RECOVERY: Final = "trans3 commit ended by recovery"
 
+#: Status of the answer to COMMIT_HERE if nothing was stored anywhere: the node may try again.
+NOT_BEGUN: Final = 3
+#: Stands for the client of a remote node in `Database.committing`.
+_ELSEWHERE: Final = -1
+#: How often the commit of a remote client looks whether its node takes part again.
+_AGAIN_S: Final = 0.05
+
 #: Status of the answer to UPDATE_RECORD if libtdb has refused the records.
 UPDATE_REFUSED: Final = 1
 _LATE: Final = Outcome(status=-1, error="the worker took longer than ControlTimeout")
@@ -30,36 +42,32 @@ _LATE: Final = Outcome(status=-1, error="the worker took longer than ControlTime
 class Commits:
     """Commits of local clients, at most one for each database, and updates of this node's copies."""
 
-    def __init__(self, state: State, runner: Runner, routing: Routing, jobs: Jobs, pushes: Pushes) -> None:
+    def __init__(
+        self,
+        state: State,
+        runner: Runner,
+        routing: Routing,
+        jobs: Jobs,
+        pushes: Pushes,
+        remote: RemoteCommits,
+    ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._jobs = jobs
         self._pushes = pushes
+        self._remote = remote
         self._recovery_over: list[Promise[None]] = []
 
     async def commit(self, client: Client, database: Database, buffer: bytes) -> Reply:
-        """Make every node of the map store these records. The commit is certain only with status 0."""
-        reason = self._cannot(client, database)
+        """Make every node store these records. The commit is certain only with status 0."""
+        state = self._state
+        if state.own.is_remote and not database.is_volatile:
+            return await self._commit_by_leader(client, database, buffer)
+        reason = self._cannot(client.client_id, database)
         if reason:
             return refuse(f"cannot commit to {database.name!r}: {reason}")
-        state = self._state
-        # Ask all nodes of the map, even if they seem to be gone: this node's view of flags may be out of
-        # date.
-        nodes = list(state.lmasters) or [state.pnn]
-        database.committing = client.client_id
-        try:
-            answers = [
-                self._routing.call(pnn, Control.UPDATE_RECORD, buffer, client_id=client.client_id)
-                for pnn in nodes
-            ]
-            failed = ""
-            for pnn, answer in zip(nodes, answers, strict=True):
-                reply = await answer
-                if not reply.is_good:
-                    failed = failed or f"node {pnn}: {reply.error or f'status {reply.status}'}"
-        finally:
-            database.committing = 0
+        failed = await self._store_on_main_site(database, buffer, client.client_id)
         if client.client_id not in state.clients:
             # No client is left that could repeat the commit, and nodes may now have different copies.
             state.want_recovery(f"client {client.pid} vanished while committing to {database.name!r}")
@@ -73,6 +81,84 @@ class Commits:
         await self._runner.limit(over, state.tunables.control_timeout, None)
         return refuse(ENDED_BY_RECOVERY, COMMIT_ENDED_BY_RECOVERY)
 
+    async def _store_on_main_site(self, database: Database, buffer: bytes, client_id: int) -> str:
+        """Returns what went wrong, or ""."""
+        nodes = self._storing()
+        database.committing = client_id
+        try:
+            answers = [
+                self._routing.call(pnn, Control.UPDATE_RECORD, buffer, client_id=max(client_id, 0))
+                for pnn in nodes
+            ]
+            failed = ""
+            for pnn, answer in zip(nodes, answers, strict=True):
+                reply = await answer
+                if not reply.is_good:
+                    failed = failed or f"node {pnn}: {reply.error or f'status {reply.status}'}"
+        finally:
+            database.committing = 0
+        return failed
+
+    def _storing(self) -> list[int]:
+        """The nodes that a commit waits for: those of the map, and members without the lmaster role."""
+        state = self._state
+        # Ask all nodes of the map, even if they seem to be gone: this node's view of flags may be out of
+        # date.
+        nodes = list(state.lmasters) or [state.pnn]
+        for pnn in sorted(state.membership.participants.difference(nodes)):
+            profile = state.profiles.get(pnn)
+            if profile is not None and profile.get("lmaster") == "no" and state.nodes[pnn].is_active:
+                nodes.append(pnn)
+        return nodes
+
+    async def _commit_by_leader(self, client: Client, database: Database, buffer: bytes) -> Reply:
+        """Have the leader commit, and wait until this remote node has the commit, too."""
+        state = self._state
+        until_s = state.now_s + state.tunables.control_timeout
+        reply = refuse("this node does not take part", NOT_BEGUN)
+        while reply.status == NOT_BEGUN and state.now_s < until_s and client.client_id in state.clients:
+            if state.is_recovering or database.committing:
+                await self._runner.sleep(_AGAIN_S)
+                continue
+            database.committing, generation = client.client_id, state.generation
+            try:
+                reply = await self._routing.call(state.leader, Control.COMMIT_HERE, buffer)
+                if reply.is_good and await self._arrives(database, number_after(buffer) or 0, generation):
+                    return OK
+            finally:
+                database.committing = 0
+        # After an error Samba compares commit numbers, and could take another client's transaction for its
+        # own. So the client must not get an answer.
+        text = reply.error or "the commit did not arrive here"
+        reason = f"it is not known whether its transaction on {database.name!r} was committed: {text}"
+        if client.client_id in state.clients:
+            state.emit(DropClient(client.client_id, reason))
+        return refuse(reason)
+
+    async def _arrives(self, database: Database, number: int, generation: int) -> bool:
+        """Wait for a commit that the main site has. If a recovery interrupts it, the new copy brings it."""
+        if await self._remote.arrives(database, number, generation):
+            return True
+        now = self._state.generation
+        return now != generation and await self._remote.arrives(database, number, now)
+
+    async def commit_for(self, pnn: int, database: Database, buffer: bytes) -> Reply:
+        """As leader, commit for a client of the remote node `pnn`."""
+        state = self._state
+        what = f"commit to {database.name!r} for node {pnn}"
+        present = None if state.is_recovering else await read_number(state, self._runner, database)
+        if not state.is_leader or pnn not in state.sites.members:
+            return refuse(f"cannot {what}: that node does not take part under this leader")
+        if state.is_recovering or present is None:
+            return refuse(f"cannot {what}: it is frozen", NOT_BEGUN)
+        if reason := self._cannot(_ELSEWHERE, database):
+            return refuse(f"cannot {what}: {reason}")
+        if (number := number_after(buffer)) not in (None, present + 1):
+            return refuse(f"cannot {what}: commit {number} does not follow commit {present}")
+        if failed := await self._store_on_main_site(database, buffer, _ELSEWHERE):
+            state.want_recovery(f"{what} failed on {failed}")
+        return refuse(ENDED_BY_RECOVERY) if failed else OK
+
     async def update(self, database: Database, buffer: bytes, *, counts: int) -> Reply:
         """Store records on this node: all or none, and on disk if the database is persistent."""
         state = self._state
@@ -82,6 +168,12 @@ class Commits:
             return refuse(f"cannot update {database.name!r}: it is unhealthy: {database.unhealthy}")
         if not counts:
             return OK
+        if state.sites.remote and not database.is_volatile:
+            return await self._remote.store(database, buffer, lambda: self._write(database, buffer))
+        return await self._write(database, buffer)
+
+    async def _write(self, database: Database, buffer: bytes) -> Reply:
+        state = self._state
         thaws = database.thaws
         copies = self._runner.spawn("copies", self._pushes.finish()) if self._pushes.are_under_way else None
         job = self._jobs.start(JobKind.UPDATE, database.db_id, buffer)
@@ -117,7 +209,7 @@ class Commits:
             if number and database is not None:
                 self._state.want_recovery(f"client {client.pid} vanished while updating {database.name!r}")
 
-    def _cannot(self, client: Client, database: Database) -> str:
+    def _cannot(self, client_id: int, database: Database) -> str:
         if self._state.is_recovering:
             return "recovery is active"
         if database.is_volatile:
@@ -126,6 +218,8 @@ class Commits:
             return f"it is unhealthy: {database.unhealthy}"
         if database.committing:
             return "another commit is under way"
-        if any(each.committing == client.client_id for each in self._state.databases.values()):
+        if client_id != _ELSEWHERE and any(
+            each.committing == client_id for each in self._state.databases.values()
+        ):
             return "this client has a commit under way"
         return ""

@@ -15,7 +15,9 @@ from ctdbpy.wire.controls import Control
 async def revoke(state: State, routing: Routing, wanted: RevokeWanted) -> None:
     """Make every node with a copy store the record without read-only flags. It fails if one node fails."""
     generation = state.generation
-    answers = [routing.call(pnn, Control.UPDATE_RECORD, wanted.buffer) for pnn in wanted.nodes]
+    # A remote node that is no member has no lease, and comes back without copies.
+    nodes = [pnn for pnn in wanted.nodes if pnn not in state.sites.remote or pnn in state.sites.members]
+    answers = [routing.call(pnn, Control.UPDATE_RECORD, wanted.buffer) for pnn in nodes]
     good = True
     for answer in answers:
         good = (await answer).is_good and good

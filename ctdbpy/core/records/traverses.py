@@ -202,8 +202,8 @@ class Traverses:
     def _nodes(self, database: Database) -> set[int]:
         state = self._state
         if database.is_volatile:
-            return state.sharing()
-        if state.pnn in state.lmasters or not state.lmasters:
+            return state.sharing().intersection(state.active())
+        if state.pnn in state.lmasters or not state.lmasters or state.own.is_remote:
             return {state.pnn}
         return {state.lmasters[0]}
 

@@ -64,6 +64,24 @@ class FakeRecords:
     def set_nodes(self, flags: tuple[int, ...]) -> None:
         self.flags = flags
 
+    def set_far(self, pnns: tuple[int, ...]) -> None:
+        pass
+
+    def shut_out(self, pnns: tuple[int, ...]) -> None:
+        pass
+
+    def reclaim(self, db_id: int, key: bytes) -> bool:
+        return True
+
+    def repeat_calls(self) -> None:
+        pass
+
+    def begin_anew(self) -> None:
+        pass
+
+    def commit_arrived(self, key: bytes) -> None:
+        pass
+
     def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
         self.tunables = dict(values)
 

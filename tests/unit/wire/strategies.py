@@ -7,7 +7,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from ctdbpy.wire import codecs, events, packets, structures
+from ctdbpy.wire import codecs, events, packets, sites, structures
 from ctdbpy.wire.codecs import Codec, Structure, StructureCodec
 from ctdbpy.wire.statistics import BUCKETS, HOT_KEYS_MAX
 
@@ -37,6 +37,7 @@ def build(kind: type[Any], *parts: st.SearchStrategy[Any]) -> st.SearchStrategy[
 
 
 buckets = st.tuples(*[u32] * BUCKETS)
+remote_copy = build(structures.RemoteCopy, u32, u32, u32, u64, name)
 
 sock_addr = st.one_of(
     build(structures.SockAddr, st.ip_addresses(v=4).map(str), u16),
@@ -116,6 +117,12 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
     structures.FenceState: fence_state,
     structures.FenceStates: build(structures.FenceStates, tuples_of(fence_state)),
     structures.Silence: silence,
+    structures.CommitNotice: build(
+        structures.CommitNotice, u32, u32, u64, u32.map(sites.transaction_lock_key)
+    ),
+    structures.Reclaim: build(structures.Reclaim, u32, u32),
+    structures.RemoteCopy: remote_copy,
+    structures.RemoteCopies: build(structures.RemoteCopies, tuples_of(remote_copy)),
     structures.Silences: build(structures.Silences, tuples_of(silence)),
     structures.DisableMessage: build(structures.DisableMessage, u32, u64, u32),
     structures.EchoData: build(structures.EchoData, u32, data),

@@ -107,6 +107,12 @@ def test_our_own_numbers_are_far_from_upstreams() -> None:
         "CHECK_FENCE": 0x4354001A,
         "GET_SILENCES": 0x4354001B,
         "LEAVE_OUT": 0x4354001C,
+        "COMMIT_HERE": 0x43540028,
+        "STAND_BY": 0x43540029,
+        "SET_REMOTE_MEMBERS": 0x4354002A,
+        "RESUME": 0x4354002B,
+        "PROMOTE": 0x4354002C,
+        "RECLAIM": 0x4354002D,
     }
 
 

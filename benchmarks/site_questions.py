@@ -1,0 +1,239 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The questions of `benchmarks/sites`: two nodes at the main site, one 200 ms away with jitter and 1 % loss.
+
+speed      records and SMB opens at the main site, beside the same two nodes without a remote one
+locks      a lock through one site keeps the other out; how long the other then needs to get it
+commits    transactions of the remote node; passwords from one site to the other
+cuts       the line is cut and mended during transactions; then a node of the main site dies
+endure     light load for --minutes; no node may be taken for dead (only if it is named)
+"""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections.abc import Mapping
+from contextlib import ExitStack
+from statistics import median, quantiles
+
+from benchmarks import smb_packets as smb
+from benchmarks.questions import RECORD_BYTES, Figures, percentile, waits_of
+from benchmarks.report import Bound, Table, Target, machine
+from benchmarks.site_stage import (
+    JITTER_MS,
+    LOGIN,
+    MAIN,
+    REMOTE,
+    ROUND_TRIP_MS,
+    SiteStage,
+    finish,
+    site_stage,
+)
+from ctdbpy.errors import LabError
+
+ALONE = "one site"
+#: A password that has not arrived after this time will not arrive.
+PASSWORD_LIMIT_S = 5.0
+#: How long the line works between two cuts.
+WHOLE_S = 4.0
+_BANS = ("banned for", "Banning this node")
+
+
+class Speed:
+    """Load on the main site. Clients of the remote node work on other files and records meanwhile."""
+
+    def __init__(self, stage: SiteStage) -> None:
+        self._records = [stage.start(host, "worker") for host in stage.lab.nodes]
+        for number, worker in enumerate(self._records):
+            worker.ask("attach", name="near.tdb" if worker.host in MAIN else "far.tdb")
+            keys = 10_000 if worker.host in MAIN else 10_000_000
+            worker.ask("connect", clients=20, keys=keys, size=RECORD_BYTES, seed=number + 1)
+        self._near = stage.start(MAIN[0], "smb_load")
+        self._near.ask("prepare", address=stage.lab.address(MAIN[0]), login=LOGIN)
+        self._near.ask(
+            "connect", addresses=[stage.lab.address(host) for host in MAIN], clients=4, login=LOGIN
+        )
+        self._far = [stage.start(host, "smb_load") for host in stage.lab.nodes if host not in MAIN]
+        for load in self._far:
+            load.ask("connect", addresses=[stage.lab.address(REMOTE)], clients=2, login=LOGIN)
+
+    def measure(self, seconds: float) -> Figures:
+        for worker in self._records:
+            worker.tell("run", duration_s=seconds)
+        answers = [worker.answer() for worker in self._records][: len(MAIN)]
+        for load in self._far:
+            load.tell("run", kind="create_and_delete", duration_s=seconds)
+        opens = self._near.ask("run", kind="open_many", duration_s=seconds)
+        for load in self._far:
+            load.answer()
+        return {
+            "migrations/s": sum(answer["migrations"] for answer in answers) / seconds,
+            "p99 us": percentile(waits_of(answers), 0.99),
+            "opens/s": len(opens["took_ms"]) / opens["elapsed_s"],
+            "open p99 ms": quantiles(opens["took_ms"], n=100)[-1],
+        }
+
+
+def ask_speed(stages: Mapping[str, SiteStage], options: argparse.Namespace) -> Table:
+    targets = [Target("ctdbpy", each, 0.95, reference=ALONE) for each in ("migrations/s", "opens/s")]
+    targets += [Target("ctdbpy", each, 1.05, False, ALONE) for each in ("p99 us", "open p99 ms")]
+    table = Table("speed: at the main site, while remote clients work on other files", targets)
+    loads = [(name, Speed(stage)) for name, stage in stages.items()]
+    for number in range(options.rounds):
+        turn = number % len(loads)
+        table.add({name: load.measure(options.seconds) for name, load in (*loads[turn:], *loads[:turn])})
+    return table
+
+
+def ask_locks(stage: SiteStage, options: argparse.Namespace) -> Figures:
+    near, far = stage.workers[MAIN[0]], stage.workers[REMOTE]
+    for worker in (near, far):
+        worker.ask("open", address=stage.lab.address(worker.host), login=LOGIN)
+    took_s: dict[str, list[float]] = {near.host: [], far.host: []}
+    for holder, other in [(near, far), (far, near)] * options.rounds:
+        taken = holder.ask("lock", flags=smb.LOCK_NOW)
+        if taken["status"] != smb.OK or other.ask("lock", flags=smb.LOCK_NOW)["status"] == smb.OK:
+            raise LabError(f"a lock through '{holder.host}' was refused, or did not keep '{other.host}' out")
+        holder.ask("lock", flags=smb.UNLOCK)
+        took_s[holder.host].append(taken["took_s"])
+    round_trip_s = (ROUND_TRIP_MS + JITTER_MS) / 1000
+    return {
+        "trips to remote": median(took_s[far.host]) / round_trip_s,
+        "trips to main": median(took_s[near.host]) / round_trip_s,
+    }
+
+
+def ask_commits(stage: SiteStage, _options: argparse.Namespace) -> Figures:
+    there = _password_s(stage, MAIN[0], REMOTE, "from-home")
+    # A node that has missed the first change would make the second from old records.
+    back = _password_s(stage, REMOTE, MAIN[1], "from-branch") if there < PASSWORD_LIMIT_S else there
+    stage.set_password(MAIN[0], LOGIN[1])
+    answer = stage.workers[REMOTE].ask("append", name="commits.tdb", tag="r", count=100, limit_s=40.0)
+    return {
+        "committed": len(answer["took_s"]),
+        "failed": answer["failed"],
+        "median s": median(answer["took_s"].values() or [float("inf")]),
+        "password out s": there,
+        "password in s": back,
+    }
+
+
+def _password_s(stage: SiteStage, source: str, target: str, password: str) -> float:
+    """Seconds from a change until the first login that works begins."""
+    stage.set_password(source, password)
+    began_s = time.monotonic()
+    while (waited_s := time.monotonic() - began_s) < PASSWORD_LIMIT_S:
+        if stage.logs_in(target, password):
+            return waited_s
+    return float("inf")
+
+
+def ask_cuts(stage: SiteStage, options: argparse.Namespace) -> Figures:
+    is_ours = stage.cluster.flavour == "ctdbpy"
+    writers = [stage.start(host, "site_worker") for host in (MAIN[1], REMOTE) if is_ours]
+    for writer in writers:
+        writer.tell("append", name="cuts.tdb", tag=f"{writer.host}-", count=10**6, limit_s=10**6, pause_s=0.1)
+    others = [stage.start(host, "site_worker") for host in MAIN]
+    held_s, others_s, back_s = [], [], []
+    # Debian's daemons need a minute for each cut.
+    for _ in range(options.cuts if is_ours else 1):
+        for worker in others:
+            worker.tell("change", key="of the main site", repeats=True)
+        time.sleep(WHOLE_S)
+        stage.workers[REMOTE].ask("change", key="held")
+        stage.cut()
+        held_s.append(stage.workers[MAIN[0]].ask("change", key="held")["longest_s"])
+        stage.mend()
+        mended_s = time.monotonic()
+        stage.wait_whole()
+        back_s.append(time.monotonic() - mended_s)
+        others_s.append(max(finish(worker)["longest_s"] for worker in others))
+    checked = stage.check_history("cuts.tdb", [finish(writer) for writer in writers]) if writers else 0
+    return {
+        "held s": median(held_s),
+        "held max s": max(held_s),
+        "others s": median(others_s),
+        "others max s": max(others_s),
+        "back s": median(back_s),
+        "commits kept": checked,
+        "bans": stage.count_in_logs(*_BANS),
+        "death s": _death_s(stage),
+    }
+
+
+def _death_s(stage: SiteStage) -> float:
+    """How long a client waits for a record of a main node that falls silent. That node does not lead."""
+    leader = f"n{stage.cluster.tool(MAIN[0], 'leader').stdout.strip()}"
+    victim = next(host for host in MAIN if host != leader)
+    stage.workers[victim].ask("change", key="held")
+    stage.lab.freeze(victim)
+    waited_s: float = stage.workers[leader].ask("change", key="held")["longest_s"]
+    stage.lab.thaw(victim)
+    return waited_s
+
+
+def ask_endure(stage: SiteStage, options: argparse.Namespace) -> Figures:
+    signs = {
+        "false deaths": ("is silent", "suspended until"),
+        "recoveries": ("recovery begins",),
+        "bans": _BANS,
+    }
+    before = {name: stage.count_in_logs(*texts) for name, texts in signs.items()}
+    writer = stage.start(REMOTE, "site_worker")
+    writer.tell("append", name="endure.tdb", tag="r", count=10**6, limit_s=10**6, pause_s=3.0)
+    for worker in stage.workers.values():
+        worker.tell("change", key="of all", repeats=True, pause_s=1.0)
+    time.sleep(options.minutes * 60)
+    figures = {"longest s": max(finish(worker)["longest_s"] for worker in stage.workers.values())}
+    figures["commits kept"] = stage.check_history("endure.tdb", [finish(writer)])
+    figures |= {name: stage.count_in_logs(*texts) - before[name] for name, texts in signs.items()}
+    for host in stage.lab.nodes if figures["recoveries"] else ():
+        print(f"--- {host}:\n{stage.cluster.log_end(host, 200)}")
+    return figures
+
+
+#: Each question but `speed`, with the most that its figures may be.
+QUESTIONS = {
+    "locks": (ask_locks, {"trips to remote": 2.0, "trips to main": 2.0}),
+    "commits": (ask_commits, {"median s": 0.5, "password out s": 1.0, "password in s": 1.0}),
+    "endure": (ask_endure, {"false deaths": 0.0}),
+    "cuts": (ask_cuts, {"bans": 0.0}),
+}
+
+
+def main() -> int:
+    """Ask the questions on the command line."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("questions", nargs="*", default=["speed", "locks", "commits", "cuts"])
+    parser.add_argument("--only", choices=("debian", "ctdbpy"), help="ask one daemon alone")
+    parser.add_argument("--rounds", type=int, default=9)
+    parser.add_argument("--seconds", type=float, default=2.0, help="how long each run of 'speed' lasts")
+    parser.add_argument("--cuts", type=int, default=20)
+    parser.add_argument("--minutes", type=float, default=60.0)
+    parser.add_argument("--no-priority", action="store_true", help="daemons get no real-time priority")
+    options = parser.parse_args()
+    if unknown := set(options.questions) - {"speed", *QUESTIONS}:
+        parser.error(f"there is no question {', '.join(sorted(unknown))}")
+    print(machine(), flush=True)
+    with ExitStack() as stack:
+
+        def start(flavour: str, *, has_remote: bool = True) -> SiteStage:
+            stage = stack.enter_context(
+                site_stage(flavour, has_remote=has_remote, priority=not options.no_priority)
+            )
+            stage.start_samba()
+            return stage
+
+        stages = {each: start(each) for each in ([options.only] if options.only else ["debian", "ctdbpy"])}
+        if "speed" in options.questions:
+            print(
+                ask_speed({**stages, ALONE: start("ctdbpy", has_remote=False)}, options).render(), flush=True
+            )
+        for name, (ask, bounds) in QUESTIONS.items():
+            if name in options.questions:
+                table = Table(name, [Bound("ctdbpy", *each) for each in bounds.items()])
+                table.add({flavour: ask(stage, options) for flavour, stage in stages.items()})
+                print(table.render(), flush=True)
+    return 0

@@ -1,0 +1,166 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Controls by which the leader stops remote nodes and takes them in, and the promotion of a site.
+
+Source: docs/decisions/020.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ctdbpy.core.components import Components
+from ctdbpy.core.controls.handlers import Handler
+from ctdbpy.core.effects import DropClient, JobKind
+from ctdbpy.core.records.commit_numbers import number_in
+from ctdbpy.core.requests import OK, Reply, Request, refuse
+from ctdbpy.core.state import Database, State
+from ctdbpy.errors import StoreError
+from ctdbpy.wire.codecs import U32, U64
+from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, RecoveryMode
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader, db_id_of
+from ctdbpy.wire.sites import LOCKS, Reclaim, ReclaimStep, RemoteCopies, RemoteCopy, transaction_lock_key
+from ctdbpy.wire.structures import VnnMap
+
+_NOT_LEADER: Final = "only the leader may ask for this"
+
+
+async def _stand_by(components: Components, request: Request, srvid: int) -> Reply:
+    """Freeze all databases until RESUME, and describe them. Send volatile records to `srvid`, if not 0."""
+    state = components.state
+    if not state.own.is_remote or request.pnn in state.sites.remote:
+        return refuse(f"node {state.pnn} has other sites in its configuration than node {request.pnn}")
+    if request.control.client_id:
+        return refuse(_NOT_LEADER)
+    components.election.obey(request.pnn)
+    state.recovery_wanted = ""
+    state.membership.drop_map()
+    state.set_recmode(RecoveryMode.ACTIVE, f"node {request.pnn} asks for it")
+    copies = [_describe(components, each, request.pnn, srvid) for each in state.databases.values()]
+    described = await components.runner.gather("stand by", copies)
+    if not srvid and (state.lease.suspended or any(each.is_invalid for each in state.databases.values())):
+        await _end_transactions(components)
+    return Reply(data=RemoteCopies(tuple(described)).pack())
+
+
+async def _end_transactions(components: Components) -> None:
+    """Drop the clients that were in a transaction when this node lost its place. Others may have committed.
+
+    Samba and the `ctdb` tool have different formats for the lock. Both name its holder by a pid of 64 bits.
+    """
+    state = components.state
+    locks = state.databases.get(db_id_of(LOCKS))
+    for database in [each for each in state.databases.values() if not each.is_volatile]:
+        if locks is None or not locks.is_frozen:
+            return
+        key = transaction_lock_key(database.db_id)
+        outcome = await components.jobs.start(JobKind.FETCH, locks.db_id, key, session=locks.session).ended
+        for client in state.clients.values():
+            if client.pid and U64.pack(client.pid) in outcome.data[RecordHeader.SIZE :]:
+                reason = f"its lock for a transaction on {database.name!r} has ended with this node's lease"
+                state.emit(DropClient(client.client_id, reason))
+
+
+async def _describe(components: Components, database: Database, leader: int, srvid: int) -> RemoteCopy:
+    """Raises StoreError."""
+    reply = await components.freezes.in_turn(database, lambda: _hand_in(components, database, leader, srvid))
+    if not reply.is_good:
+        raise StoreError(reply.error)
+    generation = database.generation
+    if database.left_generation != INVALID_GENERATION:
+        generation = database.left_generation
+    if database.unhealthy or components.remote_commits.is_in_doubt(database):
+        generation = INVALID_GENERATION
+    number = (U32 if database.is_volatile else U64).unpack(reply.data)
+    return RemoteCopy(database.db_id, int(database.flags), generation, number, database.name)
+
+
+async def _hand_in(components: Components, database: Database, leader: int, srvid: int) -> Reply:
+    """Freeze a database. The answer has the number for its `RemoteCopy`."""
+    freezes = components.freezes
+    reply = await freezes.freeze(database)
+    if not reply.is_good:
+        return reply
+    if not database.is_volatile:
+        job = components.jobs.start(JobKind.FETCH, database.db_id, SEQNUM_KEY, session=database.session)
+        outcome = await job.ended
+        if not outcome.is_good:
+            return refuse(f"cannot read {database.name!r}: {outcome.error}")
+        return Reply(data=U64.pack(number_in(outcome.data)))
+    if not srvid:
+        return Reply(data=U32.pack(0))
+    pull = freezes.pull if database.left_generation == INVALID_GENERATION else freezes.pull_left
+    return await pull(database, LMASTER_ANY, leader, srvid)
+
+
+async def _set_remote_members(components: Components, request: Request, wanted: VnnMap) -> Reply:
+    state = components.state
+    if not _is_leaders(state, request):
+        return refuse(_NOT_LEADER)
+    new = sorted(set(wanted.map) - state.sites.members)
+    reason = components.sites.set_members(wanted.generation, wanted.map)
+    reason = reason or await components.remote_commits.announce_all(new)
+    return refuse(reason) if reason else OK
+
+
+async def _reclaim(components: Components, request: Request, wanted: Reclaim) -> Reply:
+    if not _is_leaders(components.state, request):
+        return refuse(_NOT_LEADER)
+    if wanted.step not in set(ReclaimStep):
+        return refuse(f"there is no step {wanted.step}")
+    reason = await components.reclaims.do(ReclaimStep(wanted.step), wanted.generation)
+    return refuse(reason) if reason else OK
+
+
+async def _resume(components: Components, request: Request, members: VnnMap) -> Reply:
+    """Serve again, together with these members."""
+    state = components.state
+    await components.serve_lease.lasting_obstacle(components.runner)
+    if reason := _obstacle(components, request, members):
+        return refuse(reason)
+    # What this node has wanted a recovery for is over: it begins anew, without volatile records.
+    state.recovery_wanted = ""
+    await components.freezes.thaw_all()
+    if reason := state.recovery_wanted or _obstacle(components, request, members):
+        await components.freezes.freeze_all_keeping_records()
+        return refuse(reason)
+    state.records.begin_anew()
+    state.sites.members = state.sites.remote.intersection(members.map)
+    state.membership.begin_map(members.generation, set(members.map) - state.sites.remote)
+    state.set_recmode(RecoveryMode.NORMAL, f"node {request.pnn} takes this node in")
+    components.serve_lease.recovered()
+    return OK
+
+
+def _obstacle(components: Components, request: Request, members: VnnMap) -> str:
+    """Why this remote node must not serve, "" if it may."""
+    state = components.state
+    if not state.own.is_remote or not _is_leaders(state, request):
+        return _NOT_LEADER
+    if members.generation != state.generation or not state.membership.map_is_new or state.is_inactive:
+        return "this node was stopped meanwhile"
+    for pnn in members.map:
+        if pnn not in state.connected():
+            return f"node {state.pnn} has no link to node {pnn}"
+    for database in state.databases.values():
+        if database.generation != state.generation:
+            return f"{database.name!r} was attached meanwhile"
+    return components.serve_lease.obstacle()
+
+
+def _is_leaders(state: State, request: Request) -> bool:
+    return request.pnn == state.leader and request.client is None and not request.control.client_id
+
+
+async def _promote(components: Components, _request: Request, _value: None) -> Reply:
+    reason = await components.sites.promote()
+    return refuse(reason) if reason else OK
+
+
+HANDLERS: dict[Control, Handler] = {
+    Control.STAND_BY: _stand_by,
+    Control.SET_REMOTE_MEMBERS: _set_remote_members,
+    Control.RESUME: _resume,
+    Control.RECLAIM: _reclaim,
+    Control.PROMOTE: _promote,
+}

@@ -1,0 +1,89 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Measures the round trip to remote nodes, and gives them that much more time before they count as lost.
+
+The confirmation of a heartbeat comes back after a round trip, so a lease has to be that much longer. Nodes of
+the main site do not measure each other: their time limits are the same as without sites.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from statistics import median_low
+from typing import Final
+
+from ctdbpy.core.membership.flags import Flags
+from ctdbpy.core.procedures import Procedure, Runner
+from ctdbpy.core.routing import Routing
+from ctdbpy.core.state import State
+from ctdbpy.errors import ProtocolError
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.structures import NodeFlagChange, NodeMap
+
+#: How often a node is measured, and how many results count. Their median ignores lost packets.
+EVERY_S: Final = 1.0
+RESULTS: Final = 9
+#: The most extra time, and that of a node that was not measured yet. A new leader relies on this limit.
+EXTRA_MAX_S: Final = 1.5
+#: The extra time changes in steps of this length. It falls by one step at a time, so leases that were given
+#: before still end before the node counts as lost.
+STEP_S: Final = 0.01
+
+
+class Distances:
+    """Keeps `round_trip_s` and `extra_s` of `state.sites`."""
+
+    def __init__(self, state: State, runner: Runner, routing: Routing, flags: Flags) -> None:
+        self._state = state
+        self._runner = runner
+        self._routing = routing
+        self._flags = flags
+        self._measuring: dict[int, Procedure[None]] = {}
+        self._placed: frozenset[int] | None = None
+
+    def settle(self) -> None:
+        """Measure each node as long as it is connected, if it or this node is remote."""
+        state, sites = self._state, self._state.sites
+        if sites.remote is not self._placed:
+            self._placed = sites.remote
+            far = [node.pnn for node in state.others() if node.is_remote or state.own.is_remote]
+            sites.extra_s = {pnn: sites.extra_s.get(pnn, EXTRA_MAX_S) for pnn in far}
+            sites.round_trip_s = {pnn: each for pnn, each in sites.round_trip_s.items() if pnn in far}
+            state.records.set_far(tuple(far))
+        wanted = state.linked.intersection(sites.extra_s)
+        for pnn in sorted(wanted ^ self._measuring.keys()):
+            if pnn in wanted:
+                self._measuring[pnn] = self._runner.spawn(f"measure node {pnn}", self._measure(pnn))
+            else:
+                self._measuring.pop(pnn).cancel()
+
+    async def _measure(self, pnn: int) -> None:
+        state = self._state
+        results: deque[float] = deque(maxlen=RESULTS)
+        while True:
+            began_s = state.now_s
+            reply = await self._routing.call(pnn, Control.GET_NODEMAP)
+            if reply.is_good and pnn in state.sites.extra_s:
+                results.append(state.now_s - began_s)
+                self._follow(pnn, results)
+                self._learn_flags(pnn, reply.data)
+            await self._runner.sleep(EVERY_S)
+
+    def _follow(self, pnn: int, results: deque[float]) -> None:
+        sites = self._state.sites
+        usual_s = median_low(results)
+        # Slow round trips are about as far above the median as the fastest is below.
+        extra_s = min(2 * usual_s - min(results), EXTRA_MAX_S)
+        if pnn in sites.round_trip_s:
+            extra_s = max(extra_s, sites.extra_s[pnn] - STEP_S)
+        sites.round_trip_s[pnn] = usual_s
+        sites.extra_s[pnn] = max(round(extra_s / STEP_S), 1) * STEP_S
+
+    def _learn_flags(self, pnn: int, nodemap: bytes) -> None:
+        """Take the node's flags from its answer. The leader spreads flags only within the main site."""
+        try:
+            nodes = NodeMap.unpack(nodemap).nodes
+        except ProtocolError:
+            return
+        for node in nodes:
+            if node.pnn == pnn:
+                self._flags.modify(NodeFlagChange(pnn, int(node.flags), 0), pnn)

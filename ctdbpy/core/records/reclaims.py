@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Takes back the records of lost remote nodes, while all other records are served.
+
+Each record that went to a remote node passed its lmaster, which has kept a copy. That becomes the record.
+The leader has all nodes of the main site do each step before any does the next. If a step fails, it recovers.
+
+Source: docs/decisions/020.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import deque
+from typing import Final
+
+from ctdbpy.core.effects import Disconnect, JobKind
+from ctdbpy.core.jobs import Jobs, Outcome
+from ctdbpy.core.procedures import Runner
+from ctdbpy.core.records.vacuum import STEP, batches, records_in
+from ctdbpy.core.state import Database, State
+from ctdbpy.wire.constants import RecordFlag
+from ctdbpy.wire.sites import ReclaimStep
+
+#: The time for one step. A recovery is faster if there are so many records.
+LIMIT_S: Final = 5.0
+_PAUSE_S: Final = 0.001
+_TRAVERSE: Final = struct.Struct("=IIB")
+_LATE: Final = Outcome(status=-1, error=f"it takes longer than {LIMIT_S:g} s")
+_INTERRUPTED: Final = "a recovery has begun"
+
+
+class Reclaims:
+    """This node's part when all remote members leave the present generation."""
+
+    def __init__(self, state: State, runner: Runner, jobs: Jobs) -> None:
+        self._state = state
+        self._runner = runner
+        self._jobs = jobs
+        #: Database and key of the records that name a lost node as their dmaster.
+        self._found: deque[tuple[int, bytes]] = deque()
+
+    async def do(self, step: ReclaimStep, generation: int) -> str:
+        """Returns why the step has failed, or ""."""
+        state = self._state
+        if state.is_recovering or state.generation != generation:
+            return _INTERRUPTED
+        match step:
+            case ReclaimStep.SHUT_OUT:
+                return await self._shut_out()
+            case ReclaimStep.TAKE_BACK:
+                state.membership.dismiss(state.sites.members)
+                state.sites.members = frozenset()
+                return await self._take_back()
+            case ReclaimStep.REPEAT_CALLS:
+                state.records.repeat_calls()
+                return ""
+
+    async def _shut_out(self) -> str:
+        state = self._state
+        lost, until_s = sorted(state.sites.members), state.now_s + LIMIT_S
+        state.shut_out(state.shut_out_now() | state.sites.members)
+        for pnn in state.linked.intersection(lost):
+            # Packets that are under way must not arrive after the node has entered this generation again.
+            state.emit(Disconnect(pnn, "the leader goes on without it"))
+        self._found.clear()
+        for database in [each for each in state.databases.values() if each.is_volatile]:
+            for pnn in lost:
+                if problem := await self._search(database, pnn, until_s):
+                    return f"cannot take back the records of {database.name!r}: {problem}"
+        return ""
+
+    async def _search(self, database: Database, pnn: int, until_s: float) -> str:
+        state = self._state
+        parts: list[bytes] = []
+        job = self._jobs.start(
+            JobKind.TRAVERSE, database.db_id, _TRAVERSE.pack(0, pnn, 1), on_part=parts.append
+        )
+        outcome = await self._runner.limit(job.ended, max(until_s - state.now_s, 0.0), _LATE)
+        self._jobs.stop(job.job_id)
+        if not outcome.is_good:
+            return outcome.error or "the search has failed"
+        for batch in batches((record for part in parts for record in records_in(part)), STEP):
+            if state.now_s > until_s:
+                return _LATE.error
+            for record in batch:
+                if record.header.flags & RecordFlag.RO_FLAGS:
+                    return "this node has read-only copies, which only a recovery ends"
+                self._found.append((database.db_id, record.key))
+            await self._runner.sleep(_PAUSE_S)
+        return ""
+
+    async def _take_back(self) -> str:
+        state, generation = self._state, self._state.generation
+        found, self._found = self._found, deque()
+        until_s = state.now_s + LIMIT_S
+        while found:
+            if state.is_recovering or state.generation != generation:
+                return _INTERRUPTED
+            if state.now_s > until_s:
+                return f"cannot take back {len(found)} records: {_LATE.error}"
+            for _ in range(min(STEP, len(found))):
+                if not state.records.reclaim(*(record := found.popleft())):
+                    found.append(record)
+            await self._runner.sleep(_PAUSE_S)
+        return ""

@@ -1,0 +1,165 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Commits reach remote nodes late, because no commit waits for them. This is what makes that safe.
+
+A transaction must not begin with old records. Its client first takes the lock of the database, which is a
+record, and comes by way of an lmaster. Each lmaster announces a commit to remote members before it confirms
+that commit. So the notice arrives before the lock, and the remote node keeps the lock from its clients until
+it has the commit. The commit itself comes from the leader (`leader.forwarding`).
+
+Source: docs/decisions/020.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection
+from typing import Final, TypeVar
+
+from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.records.commit_numbers import number_after, read_number
+from ctdbpy.core.requests import Reply, refuse
+from ctdbpy.core.state import Database, State
+from ctdbpy.wire.sites import CommitNotice, transaction_lock_key
+from ctdbpy.wire.srvids import SRVID_COMMITTED
+
+#: How often a node that waits for a commit looks whether a copy of the database has brought it.
+_LOOK_S: Final = 0.05
+
+T = TypeVar("T")
+
+
+class RemoteCommits:
+    """On the main site: announces commits. On a remote node: stores them in order, and waits for them."""
+
+    def __init__(self, state: State, runner: Runner) -> None:
+        self._state = state
+        self._runner = runner
+        #: Called with each commit that this node of the main site has stored, in their order.
+        self.on_stored: Callable[[Database, bytes], None] = lambda _database, _buffer: None
+        #: By database: the end of the last act that `in_turn` was given.
+        self._turns: dict[int, Promise[None]] = {}
+        #: By database: its generation when a commit may have been stored into the wrong copy.
+        self._doubts: dict[int, int] = {}
+        #: By database: notices of commits that are not here yet, oldest first.
+        self._notices: dict[int, list[CommitNotice]] = {}
+        self._news: Promise[None] = Promise()
+
+    def begin(self) -> None:
+        """Listen to notices."""
+        self._state.listen(SRVID_COMMITTED, self._announced)
+
+    async def in_turn(self, database: Database, act: Callable[[], Awaitable[T]]) -> T:
+        """Do something while no commit is being stored. The caller must not be cancelled."""
+        before, mine = self._turns.get(database.db_id), Promise[None]()
+        self._turns[database.db_id] = mine
+        try:
+            if before is not None:
+                await before
+            return await act()
+        finally:
+            if self._turns.get(database.db_id) is mine:
+                del self._turns[database.db_id]
+            mine.resolve(None)
+
+    async def store(self, database: Database, buffer: bytes, write: Callable[[], Awaitable[Reply]]) -> Reply:
+        """Store a commit by calling `write`."""
+        act = self._store_next if self._state.own.is_remote else self._store_and_tell
+        generation = self._state.generation
+
+        async def unless_outdated() -> Reply:
+            if not self._serves(generation):
+                return refuse(f"cannot update {database.name!r}: a recovery has begun")
+            return await act(database, buffer, write)
+
+        return await self.in_turn(database, unless_outdated)
+
+    def _serves(self, generation: int) -> bool:
+        return generation == self._state.generation and not self._state.is_recovering
+
+    # -- on the main site ---------------------------------------------------------------------------
+
+    async def announce_all(self, pnns: Collection[int]) -> str:
+        """Announce the last commit of each database to new members. Returns why that failed, or ""."""
+        state = self._state
+        for database in list(state.databases.values()) if pnns and state.pnn in state.lmasters else ():
+            if not database.is_volatile:
+                number = await read_number(state, self._runner, database)
+                if number is None:
+                    return f"{database.name!r} stays locked"
+                self._announce(pnns, database, number)
+        return ""
+
+    async def _store_and_tell(
+        self, database: Database, buffer: bytes, write: Callable[[], Awaitable[Reply]]
+    ) -> Reply:
+        reply = await write()
+        if reply.is_good:
+            self.on_stored(database, buffer)
+            if self._state.sites.members and (number := number_after(buffer)):
+                self._announce(self._state.sites.members, database, number)
+        return reply
+
+    def _announce(self, pnns: Collection[int], database: Database, number: int) -> None:
+        state, db_id = self._state, database.db_id
+        notice = CommitNotice(state.generation, db_id, number, transaction_lock_key(db_id)).pack()
+        for pnn in sorted(pnns):
+            state.send_message(pnn, SRVID_COMMITTED, notice)
+
+    # -- on a remote node ---------------------------------------------------------------------------
+
+    def is_in_doubt(self, database: Database) -> bool:
+        """True if this copy may differ from the main site's, even if both have the same number."""
+        return self._doubts.get(database.db_id) == database.generation
+
+    async def arrives(self, database: Database, number: int, generation: int) -> bool:
+        """Wait until this node has this commit. False after ControlTimeout, or in another generation."""
+        state = self._state
+        until_s = state.now_s + state.tunables.control_timeout
+        while state.now_s < until_s and state.generation == generation:
+            if not database.session and (await read_number(state, self._runner, database) or 0) >= number:
+                return True
+            if self._news.done:
+                self._news = Promise()
+            await self._runner.limit(self._news, _LOOK_S, None)
+        return False
+
+    async def _store_next(
+        self, database: Database, buffer: bytes, write: Callable[[], Awaitable[Reply]]
+    ) -> Reply:
+        """Store a commit only if it follows the last one. After a refusal the leader sends a whole copy."""
+        state = self._state
+        number, generation, thaws = number_after(buffer), state.generation, database.thaws
+        present = await read_number(state, self._runner, database)
+        if present is None or not self._serves(generation):
+            return refuse(f"cannot update {database.name!r}: it is frozen")
+        if number is not None and number != present + 1:
+            return refuse(f"commit {number} to {database.name!r} came after commit {present}")
+        reply = await write()
+        if database.thaws != thaws:
+            self._doubts[database.db_id] = database.generation
+            state.want_recovery(f"{database.name!r} was frozen during a commit")
+        self._news.resolve(None)
+        return reply
+
+    def _announced(self, _pnn: int, data: bytes) -> None:
+        if len(data) != CommitNotice.SIZE:
+            return
+        notice = CommitNotice.unpack(data)
+        database = self._state.databases.get(notice.db_id)
+        if database is None or not self._state.own.is_remote:
+            self._state.records.commit_arrived(notice.lock_key)
+            return
+        if notice.db_id not in self._notices:
+            self._runner.spawn("wait for commits", self._wait(database))
+        self._notices.setdefault(notice.db_id, []).append(notice)
+
+    async def _wait(self, database: Database) -> None:
+        """Let the lock of a database in when all announced commits are here."""
+        state, notices = self._state, self._notices[database.db_id]
+        while notices:
+            notice = notices[0]
+            has_arrived = await self.arrives(database, notice.number, notice.generation)
+            if not has_arrived and self._serves(notice.generation):
+                state.want_recovery(f"commit {notice.number} to {database.name!r} does not arrive")
+            if has_arrived or notice.generation != state.generation:
+                state.records.commit_arrived(notices.pop(0).lock_key)
+        del self._notices[database.db_id]

@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+# distutils: language = c++
+# cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
+"""What the core asks of the engine in a cluster over several sites. `core.ports.Records` describes each call.
+
+Source: docs/decisions/020.
+"""
+
+from cython.operator cimport dereference, preincrement
+from libc.stdint cimport uint32_t, uint64_t
+from libcpp cimport bool as cbool
+from libcpp.deque cimport deque
+
+from ctdbpy.store.engine_types cimport Db, Header, Pending, Queued, store32
+from ctdbpy.store.records cimport RECORD_FOUND, RECORD_UNREADABLE
+from ctdbpy.store.relays cimport Relays
+from ctdbpy.store.storing cimport MIGRATED_WITH_DATA, RO_FLAGS
+
+cdef enum:
+    INVALID_GENERATION = 1
+
+# The lost dmaster has raised the rsn, and other nodes may have copies from it. A reclaimed record has to be
+# newer than all of them.
+cdef uint64_t RSN_LEAP = 0x100000000
+
+
+cdef void outdate(deque[Queued] *queue) noexcept nogil:
+    """Have the packets of nodes in this queue dropped when it is their turn."""
+    cdef size_t i
+    for i in range(queue.size()):
+        if queue[0][i].client_id == 0:
+            store32(<char *>queue[0][i].bytes.data() + 12, INVALID_GENERATION)
+
+
+cdef class Sites(Relays):
+    """Remote nodes leave and enter a generation without a recovery."""
+
+    def set_far(self, tuple pnns):
+        self.far.assign(<size_t>(max(pnns, default=-1) + 1), 0)
+        for pnn in pnns:
+            self.far[pnn] = True
+
+    def commit_arrived(self, bytes key not None):
+        self.keybuf = key
+        if self.awaited[self.keybuf] > 1:
+            self.awaited[self.keybuf] -= 1
+        else:
+            self.awaited.erase(self.keybuf)
+
+    def shut_out(self, tuple pnns):
+        self.shut.clear()
+        for pnn in pnns:
+            self.shut.insert(pnn)
+
+    def reclaim(self, uint32_t db_id, bytes key not None):
+        cdef Db *db = self.db(db_id)
+        cdef char *p = key
+        cdef uint32_t keylen = <uint32_t>len(key)
+        cdef Header header
+        cdef cbool is_done
+        cdef int found
+        if db == NULL or self.lmaster(p, keylen) != self.pnn:
+            return True
+        if self.not_serving(db) or not self.lock(db, p, keylen):
+            return False
+        found = self.read(db, p, keylen, &header)
+        is_done = found != RECORD_UNREADABLE
+        if found == RECORD_FOUND and self.shut.count(header.dmaster):
+            header.dmaster = self.pnn
+            header.rsn += RSN_LEAP
+            header.flags = (header.flags & ~<uint32_t>RO_FLAGS) | MIGRATED_WITH_DATA
+            is_done = self.store(db, p, keylen, &header, self.data(), self.datalen())
+        self.unlock(db, p, keylen)
+        return is_done
+
+    def repeat_calls(self):
+        cdef deque[Queued] calls
+        cdef Pending *pending
+        cdef Db *db
+        cdef size_t i
+        for i in range(self.pending.size()):
+            pending = &self.pending[i]
+            if pending.used:
+                self.free_pending(<uint32_t>i)
+                if pending.client_id != 0:
+                    self.enqueue(&calls, pending.client_id, pending.packet.data(), pending.packet.size())
+        it = self.dbs.begin()
+        while it != self.dbs.end():
+            db = dereference(it).second
+            flight = db.in_flight.begin()
+            while flight != db.in_flight.end():
+                self.move_all(&dereference(flight).second, &calls)
+                preincrement(flight)
+            db.in_flight.clear()
+            preincrement(it)
+        self.replay(&calls)
+
+    def begin_anew(self):
+        cdef Db *db
+        self.restart_calls()
+        outdate(&self.late)
+        it = self.dbs.begin()
+        while it != self.dbs.end():
+            db = dereference(it).second
+            self.forget_copies(db)
+            outdate(&db.parked)
+            wait = db.waits.begin()
+            while wait != db.waits.end():
+                outdate(&dereference(wait).second.packets)
+                preincrement(wait)
+            preincrement(it)

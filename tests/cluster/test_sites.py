@@ -1,0 +1,102 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Real daemons and Debian's smbd at two sites, with a line of 200 ms between them that loses packets."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from benchmarks import smb_packets as smb
+from benchmarks.site_stage import LOGIN, MAIN, REMOTE, SiteStage, finish, site_stage
+from ctdbpy.lab.waiting import wait_until
+
+LIMIT_S = 60.0
+pytestmark = pytest.mark.timeout(300)
+
+
+@pytest.fixture(scope="module")
+def stage() -> Iterator[SiteStage]:
+    # Leases are long enough for a busy test machine.
+    with site_stage("ctdbpy", secure=True, tunables={"HeartbeatLimit": 12}) as made:
+        yield made
+
+
+def ctdbctl(stage: SiteStage, host: str, *arguments: str, works: bool = True) -> str:
+    argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
+    environment = {"PYTHONPATH": str(Path(__file__).resolve().parents[2])}
+    done = stage.lab.run(host, argv, timeout_s=LIMIT_S, check=False, env=environment)
+    assert (done.returncode == 0) is works, done.stdout + done.stderr
+    return done.stdout if works else " ".join((done.stdout + done.stderr).split())
+
+
+def main_site(stage: SiteStage, host: str) -> str:
+    sites = json.loads(ctdbctl(stage, host, "--json", "cluster", "sites"))["sites"]
+    return next(str(site["site"]) for site in sites if site["role"] == "main")
+
+
+def append(stage: SiteStage, host: str, name: str, tag: str) -> dict[str, Any]:
+    answer = stage.workers[host].ask("append", name=name, tag=tag, count=2, limit_s=LIMIT_S)
+    assert len(answer["took_s"]) == 2
+    return answer
+
+
+@pytest.mark.long
+def test_passwords_and_locks_hold_at_both_sites(stage: SiteStage) -> None:
+    stage.start_samba()
+    for host in (MAIN[0], REMOTE):
+        stage.workers[host].ask("open", address=stage.lab.address(host), login=LOGIN)
+    for here, there in ((MAIN[0], REMOTE), (REMOTE, MAIN[0])):
+        assert stage.workers[here].ask("lock", flags=smb.LOCK_NOW)["status"] == smb.OK
+        assert stage.workers[there].ask("lock", flags=smb.LOCK_NOW)["status"] != smb.OK
+        stage.workers[here].ask("lock", flags=smb.UNLOCK)
+        stage.set_password(here, f"from-{here}")
+        wait_until("it works", partial(stage.logs_in, there, f"from-{here}"), timeout_s=LIMIT_S)
+        assert not stage.logs_in(there, LOGIN[1])
+
+
+def test_a_site_that_is_cut_off_says_so_and_returns_without_losing_a_commit(stage: SiteStage) -> None:
+    answers = [append(stage, REMOTE, "cut.tdb", "before")]
+    stage.workers[MAIN[0]].ask("change", key="held")
+    assert stage.workers[REMOTE].ask("change", key="held")["value"] == 2
+    stage.workers[REMOTE].ask("hold", name="cut.tdb")
+    stage.cut()
+    assert stage.workers[MAIN[1]].ask("change", key="held")["value"] == 2, "from the lmaster's copy"
+    answers.append(append(stage, MAIN[0], "cut.tdb", "alone"))
+    cut_off = "site 'branch' is cut off from the main site 'home'"
+    wait_until("it says so", lambda: cut_off in ctdbctl(stage, REMOTE, "status"), timeout_s=LIMIT_S)
+    stage.mend()
+    stage.wait_whole()
+    assert not finish(stage.workers[REMOTE])["is_committed"], "it has read before the last commits"
+    stage.check_history("cut.tdb", answers)
+    assert stage.workers[REMOTE].ask("change", key="held")["value"] == 3
+
+
+@pytest.mark.long
+def test_a_promoted_site_goes_on_alone_and_gives_its_role_back(stage: SiteStage) -> None:
+    answers = [append(stage, REMOTE, "promoted.tdb", "before")]
+    stage.cut()
+    for tag in ("lost", "gone"):
+        append(stage, MAIN[0], "promoted.tdb", tag)
+    for host in MAIN:
+        stage.cluster.kill(host)
+    assert "there are home, branch" in ctdbctl(stage, REMOTE, "cluster", "promote", "rome", works=False)
+    assert "--yes" in ctdbctl(stage, REMOTE, "cluster", "promote", "branch", works=False)
+    ctdbctl(stage, REMOTE, "cluster", "promote", "Branch", "--yes")
+    answers.append(append(stage, REMOTE, "promoted.tdb", "alone"))
+
+    stage.mend()
+    for host in MAIN:
+        stage.cluster.start(host)
+    stage.wait_whole()
+    assert main_site(stage, MAIN[1]) == "branch"
+    ctdbctl(stage, MAIN[0], "cluster", "promote", "home", "--yes")
+    stage.wait_whole()
+    assert main_site(stage, REMOTE) == "home"
+    stage.check_history("promoted.tdb", answers)
+    assert "lost0" not in stage.workers[MAIN[0]].ask("words", name="promoted.tdb")["words"]

@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Deliberate mistakes in the rules for remote nodes: each function puts one in place of the right code."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.core.leader import remote_nodes
+from ctdbpy.core.leader.rebuild import Rebuild
+from ctdbpy.core.leader.remote_nodes import RemoteNodes
+from ctdbpy.core.records.commits import Commits
+from ctdbpy.core.records.remote_commits import RemoteCommits
+from ctdbpy.sim.records import MemoryRecords
+
+
+async def _done(*_arguments: object) -> bool:
+    return True
+
+
+def _nothing(*_arguments: object) -> None:
+    pass
+
+
+def remote_records_are_not_merged(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Rebuild, "_add_remote", _done)
+
+
+def a_remote_lease_is_not_waited_for(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(RemoteNodes, "wait_s", lambda _self: 0.0)
+
+
+def commits_are_not_announced(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(RemoteCommits, "_announce", _nothing)
+
+
+def a_remote_client_is_answered_early(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Commits, "_arrives", _done)
+
+
+def lost_calls_are_not_repeated(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(MemoryRecords, "repeat_calls", _nothing, raising=False)
+
+
+def a_returning_node_keeps_its_packets(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(MemoryRecords, "begin_anew", _nothing, raising=False)
+
+
+def a_returning_node_keeps_its_records(patch: pytest.MonkeyPatch) -> None:
+    right = RemoteNodes._empty
+
+    async def empty(self, asking, pnn, db_id):
+        if pnn not in self._state.shut_out_now():
+            await right(self, asking, pnn, db_id)
+
+    patch.setattr(RemoteNodes, "_empty", empty)
+
+
+def a_new_leader_counts_shut_out_copies(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(remote_nodes, "was_shut_out", lambda *_arguments: False)

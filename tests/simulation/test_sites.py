@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A cluster over two sites loses nothing, and its main site does not wait for the line."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from ctdbpy.core.records.remote_commits import RemoteCommits
+from ctdbpy.core.requests import refuse
+from ctdbpy.sim import network
+from ctdbpy.sim.checkers import persistent_value
+from ctdbpy.sim.clients import Client, Program
+from ctdbpy.sim.cluster import DATABASE, HARMLESS, Cluster, run
+from ctdbpy.sim.node import SimNode
+from ctdbpy.wire import packets
+from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.constants import CallFlag, CallId, ControlFlag, RecordFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import RecordHeader, db_id_of
+
+
+def working(nodes: int = 3, remote: int = 1) -> Cluster:
+    cluster = Cluster(1, nodes=nodes, remote=remote, clients=2)
+    cluster.boot()
+    cluster.world.run(3.0)
+    return cluster
+
+
+def generations(cluster: Cluster) -> set[int]:
+    return {node.node.state.generation for node in cluster.nodes}
+
+
+def tell(cluster: Cluster, node: SimNode, opcode: Control, data: bytes = b"") -> None:
+    cluster.administer(
+        node, packets.ReqControl(0, node.pnn, node.pnn, 0, opcode, 0, 0, ControlFlag.NOREPLY, data)
+    )
+
+
+@pytest.mark.parametrize(("nodes", "remote"), [(2, 1), (3, 1), (4, 1), (5, 2)])
+@pytest.mark.parametrize("seed", [1, 2])
+def test_all_faults_lose_nothing(seed: int, nodes: int, remote: int) -> None:
+    assert run(seed, nodes=nodes, remote=remote, addresses=2, fencing=seed == 2).changes > 100
+
+
+def test_orderly_changes_keep_even_what_only_a_remote_node_has() -> None:
+    assert run(1, remote=1, only=HARMLESS).history.keeps_all
+
+
+@pytest.mark.parametrize(("nodes", "remote"), [(3, 1), (4, 2)])
+def test_a_line_is_cut_and_mended_without_a_recovery(nodes: int, remote: int) -> None:
+    cluster = working(nodes, remote)
+    before, far = generations(cluster), cluster.nodes[-1]
+    cluster.network.cut_line()
+    assert not cluster.world.run_until(lambda: cluster.nodes[0].node.state.is_recovering, 4.0)
+    assert far.node.state.lease.suspended
+    assert persistent_value(cluster.nodes[0]) > persistent_value(far)
+    cluster.peace()
+    assert generations(cluster) == before
+
+
+class Reader(Program):
+    """Asks once for a read-only copy of the record `shared`."""
+
+    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+        if isinstance(packet, packets.ReplyControl):
+            flags = CallFlag.WANT_READONLY
+            self.send(
+                packets.ReqCall(0, 0, 0, self.reqid, flags, self.db_id, CallId.FETCH, 0, b"shared", b"")
+            )
+
+
+@pytest.mark.parametrize(("owner", "reader"), [(0, 2), (2, 0)])
+def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, reader: int) -> None:
+    cluster, db_id = working(), db_id_of(DATABASE)
+
+    def write(pnn: int) -> list[int]:
+        counters: list[int] = []
+        client = Client(
+            cluster.world, cluster.nodes[pnn], DATABASE, [b"shared"], lambda *told: counters.append(told[-1])
+        )
+        assert cluster.world.run_until(lambda: bool(counters), 3.0)
+        client.is_dead = True
+        return counters
+
+    def has_copy() -> bool:
+        record = cluster.nodes[reader].records.tdb(db_id).fetch(b"shared")
+        return bool(record and RecordHeader.unpack(record).flags & RecordFlag.RO_HAVE_READONLY)
+
+    for node in cluster.nodes:
+        tell(cluster, node, Control.SET_DB_READONLY, U32.pack(db_id))
+    last = write(owner)[-1]
+    Reader(cluster.world, cluster.nodes[reader], DATABASE, Control.DB_ATTACH)
+    assert cluster.world.run_until(has_copy, 1.0)
+    cluster.network.cut_line()
+    assert write(1)[0] == last + 1
+    assert not has_copy() or cluster.nodes[reader].workers.is_locked(db_id)
+    cluster.peace()
+    assert not has_copy()
+
+
+def test_a_missed_commit_is_made_up_without_a_recovery(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def miss(*_arguments: object):
+        monkeypatch.undo()
+        return refuse("no space left on device")
+
+    cluster = working()
+    before = generations(cluster)
+    monkeypatch.setattr(RemoteCommits, "_store_next", miss)
+    cluster.peace()
+    assert RemoteCommits._store_next is not miss
+    assert generations(cluster) == before
+
+
+@pytest.mark.parametrize("way_s", [0.005, 0.3])
+def test_time_limits_follow_the_round_trip(way_s: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(network, "LINE_DELAY_S", (way_s, way_s * 1.1))
+    cluster = working()
+    assert not cluster.world.run_until(lambda: cluster.nodes[2].node.state.is_recovering, 10.0)
+    assert cluster.nodes[0].node.state.sites.extra_s == {2: pytest.approx(2.1 * way_s, abs=0.05)}
+
+
+def test_a_node_without_the_lmaster_role_gets_commits() -> None:
+    cluster = working(remote=0)
+    tell(cluster, cluster.nodes[2], Control.SET_LMASTERROLE, U32.pack(0))
+    cluster.world.run(2.0)
+    before = generations(cluster)
+    cluster.peace()
+    assert cluster.nodes[0].node.state.lmasters == (0, 1)
+    assert generations(cluster) == before
+
+
+def test_a_cluster_gets_sites_while_it_serves(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = working(4, 0)
+    lines = cluster.nodes[0].nodes_file()
+    placed = tuple(replace(each, site="ab"[each.pnn == 3], is_remote=each.pnn == 3) for each in lines)
+    for node in cluster.nodes:
+        assert not cluster.nodes[3].is_remote, "all nodes have to know first"
+        monkeypatch.setattr(node, "nodes_file", lambda: placed)
+        tell(cluster, node, Control.RELOAD_NODES_FILE)
+        cluster.world.run(1.5)
+    cluster.peace()
+    assert [node.is_remote for node in cluster.nodes] == [False, False, False, True]
+    assert cluster.nodes[3].node.state.lmasters == (0, 1, 2)
