@@ -19,6 +19,7 @@ from typing import Final
 from ctdbpy.core import inputs
 from ctdbpy.core.effects import UpdateGuard
 from ctdbpy.core.inputs import PeerState
+from ctdbpy.core.lease_watch import LeaseWatch
 from ctdbpy.core.state import NOBODY
 from ctdbpy.daemon.helper_process import HelperProcess, Restarts
 from ctdbpy.daemon.poller import Poller
@@ -31,8 +32,6 @@ from ctdbpy.wire.cluster_keys import ClusterKey
 
 log = logging.getLogger("ctdbpy.daemon")
 
-#: While the core believes that there is no lease, check this often for a new one.
-LOOK_S: Final = 0.05
 #: The guard notes the time ten times a second. If it has not done so for this many seconds, it hangs.
 HANGS_S: Final = 5
 #: The first guard has this long to start: a host that boots may be slow to read Python from its disk.
@@ -91,9 +90,7 @@ class Guard:
         #: The last time that the guard noted, and for how many seconds it has stayed the same.
         self._looked_us = 0
         self._still_s = 0
-        #: `_core_lost`: the core was told that the lease is lost. `_guard_lost`: the present guard says so.
-        self._core_lost = False
-        self._guard_lost = False
+        self._lease = LeaseWatch(lambda: poller.has_lease, self._later, self._tell_lease)
         #: Called with whether a lease is needed, and how many µs the guard has to write the first one.
         self.on_lease: list[Callable[[bool, int], None]] = [poller.want_lease]
         #: Shared memory to which the guard writes the lease.
@@ -171,7 +168,7 @@ class Guard:
         for want_lease in self.on_lease:
             want_lease(is_wanted, interval_ms * limit * 1000)
         if not is_wanted:
-            self._core_lost = False
+            self._lease.not_needed()
         self._send(self._tell())
 
     def hear(self, pnn: int, data: bytes) -> None:
@@ -183,32 +180,18 @@ class Guard:
 
     def expired(self) -> None:
         """The engine has found that the lease ran out. It has served nothing since."""
-        self._lost("")
+        self._lease.expired()
 
-    def _lost(self, text: str) -> None:
-        log.info("this node has no lease, so it may not serve: %s", text or "it has run out")
-        self._core_lost = True
-        if self._look is None:
-            self._look = self._loop.call_later(LOOK_S, self._look_again)
-        self._on_input(inputs.LeaseLost(text))
+    def _later(self, seconds: float, act: Callable[[], None]) -> None:
+        self._look = self._loop.call_later(seconds, act)
 
-    def _look_again(self) -> None:
-        """Tell the core when the lease is back.
-
-        The guard reports a new lease only if it had noticed the loss itself, so this also looks at the shared
-        page.
-        """
-        if self._look is not None:
-            self._look.cancel()
-        self._look = None
-        if not self._core_lost:
-            return
-        if self._guard_lost or not self._poller.has_lease:
-            self._look = self._loop.call_later(LOOK_S, self._look_again)
-            return
-        self._core_lost = False
-        log.info("this node has a lease again: enough nodes confirm its heartbeats")
-        self._on_input(inputs.LeaseHeld())
+    def _tell_lease(self, change: inputs.LeaseHeld | inputs.LeaseLost) -> None:
+        match change:
+            case inputs.LeaseLost(text):
+                log.info("this node has no lease, so it may not serve: %s", text or "it has run out")
+            case inputs.LeaseHeld():
+                log.info("this node has a lease again: enough nodes confirm its heartbeats")
+        self._on_input(change)
 
     def _set_blocked(self, pnn: int, is_blocked: bool) -> None:
         if is_blocked != (pnn in self._blocked):
@@ -234,12 +217,9 @@ class Guard:
                     self._heard.discard(pnn)
                 self._on_input(inputs.PeerStateChanged(pnn, PeerState(sight), text))
             case ("lease_lost", text):
-                self._guard_lost = True
-                self._lost(text)
+                self._lease.guard_lost(text)
             case ("lease_held",):
-                self._guard_lost = False
-                self._core_lost = True
-                self._look_again()
+                self._lease.guard_held()
             case ("blocked", pnn, is_blocked):
                 if pnn in self._addresses:
                     self._set_blocked(pnn, is_blocked)
@@ -256,8 +236,7 @@ class Guard:
         self._restarts.started()
         self._process = process = HelperProcess(self._children, "ctdbpy.guard")
         self._received.clear()
-        # Until the new guard reports a lease, assume that there is none.
-        self._guard_lost = True
+        self._lease.guard_started()
         process.listen(self._read, self._ended, self._caught_up)
         fds = [self.memory_fd, self._datagrams.fileno(), self.wake_fd]
         fds += [self._watchdog_fd] if self._watchdog_fd >= 0 else []

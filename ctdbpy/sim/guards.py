@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.core import effects, inputs
+from ctdbpy.core.lease_watch import LeaseWatch
 from ctdbpy.core.state import NOBODY
 from ctdbpy.net.heartbeats import Heartbeats
 from ctdbpy.net.notices import Event
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
     from ctdbpy.sim.node import SimNode
 
 EVENT_DELAY_S: Final = (0.00002, 0.0003)
-#: After a lease has ended, the daemon checks at this interval whether there is a new one.
-LOOK_S: Final = 0.05
 #: How long a new guard process takes to start.
 START_S: Final = (0.03, 0.3)
 #: After the daemon has ended, the guard repeats its goodbye after this time.
@@ -47,9 +46,7 @@ class SimGuard:
         self._heard: set[int] = set()
         #: By pnn: when this guard last received a heartbeat from that node.
         self.heard_s: dict[int, float] = {}
-        # `_guard_lost`: the guard has reported that there is no lease. `_core_lost`: the core knows it.
-        self._guard_lost = True
-        self._core_lost = False
+        self._lease = LeaseWatch(lambda: not self.lease_is_over(), node.later, node.step)
         self._is_dead = False
         self._beats = self._born()
         self._arm()
@@ -88,8 +85,8 @@ class SimGuard:
         is_wanted = facts.needed or facts.leader != NOBODY
         interval_us, limit, _, _ = self._node.heartbeat_limits
         self._node.host.want_lease(interval_us * limit / 1_000_000 if is_wanted else None)
-        if not facts.needed and facts.leader == NOBODY:
-            self._core_lost = False
+        if not is_wanted:
+            self._lease.not_needed()
         if not self._is_dead:
             self._say(facts)
             self._tick()
@@ -102,22 +99,7 @@ class SimGuard:
 
     def expired(self) -> None:
         """The engine has noticed that the lease has ended."""
-        self._lose("")
-
-    def _lose(self, text: str) -> None:
-        if not self._core_lost:
-            self._node.later(LOOK_S, self._look)
-        self._core_lost = True
-        self._node.step(inputs.LeaseLost(text))
-
-    def _look(self) -> None:
-        if not self._core_lost:
-            return
-        if self._guard_lost or self.lease_is_over():
-            self._node.later(LOOK_S, self._look)
-            return
-        self._core_lost = False
-        self._node.step(inputs.LeaseHeld())
+        self._lease.expired()
 
     def _take(self, event: Event) -> None:
         """A notice from the guard has arrived at the daemon."""
@@ -132,13 +114,10 @@ class SimGuard:
                 self._node.step(inputs.PeerStateChanged(pnn, seen, text))
             case ("blocked", pnn, is_blocked):
                 self._node.step(inputs.HeartbeatsBlocked(pnn, PORT, is_blocked))
-            case ("lease_held",):
-                self._guard_lost = False
-                self._core_lost = True
-                self._look()
             case ("lease_lost", text):
-                self._guard_lost = True
-                self._lose(text)
+                self._lease.guard_lost(text)
+            case ("lease_held",):
+                self._lease.guard_held()
             case ("paused", seconds):
                 self._node.step(inputs.Paused(seconds))
             case ("signatures", *_) | ("refused", *_):
@@ -163,7 +142,7 @@ class SimGuard:
 
     def _start_again(self) -> None:
         self._is_dead = False
-        self._guard_lost = True
+        self._lease.guard_started()
         self._beats = self._born()
         self._beats.set_guarded(tuple(sorted(self._heard)))
         if self._told is not None:

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Tells the core when its lease is lost and when it is back. The daemon and the simulator both use it.
+
+The record engine and the guard each notice the end of a lease. The guard reports a new one only if it had
+noticed the loss itself. So after a loss this also keeps looking at the lease that the guard has written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ctdbpy.core.inputs import LeaseHeld, LeaseLost
+
+#: While the core believes that there is no lease, check this often for a new one.
+LOOK_S: Final = 0.05
+
+
+class LeaseWatch:
+    """Joins what the engine and the guard know of the lease.
+
+    has_lease: reads the lease as the engine does. later(seconds, act): calls `act` from the daemon's loop.
+    """
+
+    def __init__(
+        self,
+        has_lease: Callable[[], bool],
+        later: Callable[[float, Callable[[], None]], None],
+        tell: Callable[[LeaseHeld | LeaseLost], None],
+    ) -> None:
+        self._has_lease = has_lease
+        self._later = later
+        self._tell = tell
+        #: The core waits to be told of a lease.
+        self._core_lost = False
+        #: The present guard has not reported a lease, or has reported its loss.
+        self._guard_lost = True
+        self._will_look = False
+
+    def guard_started(self) -> None:
+        """A new guard runs. Until it reports a lease, there is none."""
+        self._guard_lost = True
+
+    def not_needed(self) -> None:
+        """The core needs no lease now, and so does not wait for one."""
+        self._core_lost = False
+
+    def expired(self, reason: str = "") -> None:
+        """The lease has run out. The engine has served nothing since."""
+        self._core_lost = True
+        self._look_later()
+        self._tell(LeaseLost(reason))
+
+    def guard_lost(self, reason: str) -> None:
+        """The guard reports that there is no lease."""
+        self._guard_lost = True
+        self.expired(reason)
+
+    def guard_held(self) -> None:
+        """The guard reports a lease. It may have run out since."""
+        self._guard_lost = False
+        self._core_lost = True
+        self._look()
+
+    def _look(self) -> None:
+        if not self._core_lost:
+            return
+        if self._guard_lost or not self._has_lease():
+            self._look_later()
+            return
+        self._core_lost = False
+        self._tell(LeaseHeld())
+
+    def _look_later(self) -> None:
+        if not self._will_look:
+            self._will_look = True
+            self._later(LOOK_S, self._look_again)
+
+    def _look_again(self) -> None:
+        self._will_look = False
+        self._look()
