@@ -76,7 +76,7 @@ ODD_LOCK_FAULTS: Final = (
 #: Only in runs with two sites.
 SITE_FAULTS: Final = (("cut_line", 6), ("reject_line", 4), ("return_to_election", 2), ("promote", 4))
 #: Only if they are named with `--only`.
-RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4))
+RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump", 4))
 #: Faults in a recovery happen within this time after its start. A recovery takes a few tens of milliseconds.
 WITHIN_RECOVERY_S: Final = 0.05
 #: Longer than two runs of vacuuming, and than the return of a remote node.
@@ -217,6 +217,9 @@ class Faults:
 
     def _slow(self, node: SimNode) -> None:
         node.slow_down(self._world.random.uniform(0.5, 3.0))
+
+    def _clock_jump(self, node: SimNode) -> None:
+        node.jump_clock(self._world.random.uniform(-7200.0, 7200.0))
 
     def _guard_dies(self, node: SimNode) -> None:
         node.guard.die()

@@ -9,6 +9,7 @@ its daemon does nothing.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -166,7 +167,7 @@ class SimNode:
         self._clock_error_s = 0.0 if self._has_lock else error_s
         for each in self.network.nodes.values():
             if each.is_up:
-                each.set_clock(self.world.boots * BOOT_S)
+                each.count_boots(self.world.boots * BOOT_S)
         self.workers = MemoryWorkers(self)
         self.records.listen_for_core(SRVID_HEARTBEAT)
         self.guard = SimGuard(self.world, self)
@@ -219,10 +220,17 @@ class SimNode:
         """The quorum that this node has agreed to, now or when it last ran."""
         return self.node.state.quorum if self.life else self.wanted_quorum
 
-    def set_clock(self, offset_s: float) -> None:
-        """Set the wall clock, as ntpd does. The node's own clock error is added."""
-        object.__setattr__(self.node.state.config, "wall_offset_s", offset_s + self._clock_error_s)
-        self.node.state.wall_offset_s = offset_s + self._clock_error_s
+    def jump_clock(self, seconds: float) -> None:
+        """Set the wall clock ahead or back, as ntpd or an administrator does."""
+        self.world.say(f"the clock of n{self.pnn} jumps by {seconds:.0f} s")
+        self.later(0.0, lambda: self.step(inputs.ClockSet(self.node.state.wall_offset_s + seconds)))
+
+    def count_boots(self, offset_s: float) -> None:
+        """Let the time of all boots have passed for this node (`BOOT_S`). This is no jump of its clock."""
+        state = self.node.state
+        jumped_s = state.wall_offset_s - state.config.wall_offset_s
+        state.config = replace(state.config, wall_offset_s=offset_s + self._clock_error_s)
+        state.wall_offset_s = state.config.wall_offset_s + jumped_s
 
     def crash(self, what: str = "crashes") -> None:
         """Kill the daemon. The kernel closes its connections."""

@@ -177,6 +177,12 @@ def test_one_bad_node_does_not_keep_the_others_from_serving(bad: str) -> None:
         _replay(runs.Wanted(seed, nodes, bad=bad))
 
 
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_clocks_that_jump_between_faults_bring_no_old_record_back(nodes: int) -> None:
+    for seed in range(1, 1 + max(3, SEEDS // 10)):
+        _replay(runs.Wanted(seed, nodes, only=("clock_jump", "isolate", "restart", "recover", "revive")))
+
+
 def test_a_paused_host_is_switched_off() -> None:
     cluster = run(1, faults=8, only=("long_pause",), fencing=True)
     assert cluster.switch is not None
