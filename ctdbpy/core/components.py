@@ -72,7 +72,11 @@ class _Machine(Protocol):
 
 
 class Components:
-    """All components of a node. Handlers of controls work with this object."""
+    """All components of a node. Handlers of controls work with this object.
+
+    Components talk in two ways: they call what their constructor was given here, and they read facts in
+    `State`. A lambda stands for a component that is made later.
+    """
 
     def __init__(self, state: State) -> None:
         self.state = state
@@ -95,7 +99,9 @@ class Components:
         self.freezes = Freezes(state, self.runner, self.jobs)
         self.attaches = Attaches(state, self.runner)
         self.pushes = Pushes(state, self.runner, self.jobs)
-        self.remote_commits = RemoteCommits(state, self.runner)
+        self.remote_commits = RemoteCommits(
+            state, self.runner, lambda database, buffer: self.remote_nodes.stored(database, buffer)
+        )
         self.commits = Commits(state, self.runner, self.routing, self.jobs, self.pushes, self.remote_commits)
         self.reclaims = Reclaims(state, self.runner, self.jobs)
         self.seqnums = Seqnums(state, self.routing)
@@ -116,9 +122,16 @@ class Components:
         )
         self.serve_lease = ServeLease(state)
         self.decisions = Decisions(state)
-        self.cluster_lock = ClusterLock(state)
-        self.one_lock = OneLock(state, self.cluster_lock, self.flags)
-        self.election = Election(state, self.routing, self.cluster_lock)
+        self.statistics_collector = StatisticsCollector(state)
+        self.cluster_lock = ClusterLock(
+            state,
+            on_lost=lambda reason: self.election.resign(f"the cluster lock is lost: {reason}"),
+            on_free=lambda leader, hold: self.one_lock.found_free(leader, hold),
+            on_latency=self.statistics_collector.note_reclock,
+            on_check_latency=self.statistics_collector.note_reclock_check,
+        )
+        self.one_lock: OneLock = OneLock(state, self.cluster_lock, self.flags)
+        self.election: Election = Election(state, self.routing, self.cluster_lock)
         self.watchdogs = Watchdogs(state, self.routing)
         self.third_nodes = ThirdNodes(state, self.routing)
         self.fencing = Fencing(state, self.runner, self.watchdogs, self.third_nodes)
@@ -128,7 +141,7 @@ class Components:
         self.fitness = Fitness(state, self.bans)
         self.sites = Sites(state, self.agreements, self.serve_lease)
         self.distances = Distances(state, self.runner, self.routing, self.flags)
-        self.remote_nodes = RemoteNodes(
+        self.remote_nodes: RemoteNodes = RemoteNodes(
             state, self.runner, self.routing, self.jobs, self.remote_commits, self.takeovers.want
         )
         #: The cluster has remote nodes, or had some since this node started.
@@ -158,9 +171,6 @@ class Components:
             self.cluster_lock,
             self.agreeing,
         )
-        self.statistics_collector = StatisticsCollector(state)
-        self.cluster_lock.on_latency = self.statistics_collector.note_reclock
-        self.cluster_lock.on_check_latency = self.statistics_collector.note_reclock_check
         self._machines: tuple[_Machine, ...] = (
             self.routing,
             self.links,
@@ -213,13 +223,7 @@ class Components:
             self._settle_sites()
         self.profiles.settle()
         self.keys.settle()
-        if self.flags.left:
-            self.flags.left = False
-            self.freezes.invalidate()
-            self.runner.spawn("freeze all", self.freezes.freeze_all())
-        if self.serve_lease.stopped:
-            self.serve_lease.stopped = False
-            self.runner.spawn("stand still", self.freezes.freeze_all_keeping_records())
+        self.freezes.settle()
         self.one_lock.settle()
         self.fitness.settle()
         self.election.settle()

@@ -18,6 +18,8 @@ class Lease:
     is_held: bool = False
     #: Why this node is suspended, "" if it is not.
     suspended: str = ""
+    #: Counter: increased when this node is suspended, and its databases have to be frozen.
+    suspensions: int = 0
     #: Why others may have taken over this node's addresses, "" if they have not. A recovery clears it.
     presumed_dead: str = ""
     #: When this host was last found to have been paused for longer than a lease lasts.

@@ -239,6 +239,8 @@ class State:
         self.databases: dict[int, Database] = {}
         #: Counter: increased when a database is attached or detached.
         self.attaches = 0
+        #: Counter: increased when this node is banned or stopped, and has to give up its databases.
+        self.departures = 0
         self.recovery_started_s: float | None = None
         self.recovery_ended_s: float | None = None
         self.recoveries = 0

@@ -68,7 +68,7 @@ class _Check:
 class ClusterLock:
     """This node's hold on the cluster lock. The election takes and drops it.
 
-    Other parts of the core set its callbacks:
+    It tells other parts of the core by these functions:
 
     - `on_lost(reason)`: the lock was held, and is lost.
     - `on_free(leader, hold)`: this node could take the lock although `leader` leads. `hold` is what that
@@ -76,12 +76,20 @@ class ClusterLock:
     - `on_latency(seconds)`, `on_check_latency(seconds)`: how long an attempt or a check took.
     """
 
-    def __init__(self, state: State) -> None:
+    def __init__(
+        self,
+        state: State,
+        *,
+        on_lost: Callable[[str], None],
+        on_free: Callable[[int, str], str],
+        on_latency: Callable[[float], None],
+        on_check_latency: Callable[[float], None],
+    ) -> None:
         self._state = state
-        self.on_lost: Callable[[str], None] = _ignore_reason
-        self.on_free: Callable[[int, str], str] = self._refuse
-        self.on_latency: Callable[[float], None] = _ignore_seconds
-        self.on_check_latency: Callable[[float], None] = _ignore_seconds
+        self.on_lost: Final = on_lost
+        self._on_free = on_free
+        self._on_latency = on_latency
+        self._on_check_latency = on_check_latency
         self._hold = Hold.IDLE
         #: When this node last took the lock. While it holds the lock, no other node has had it since then,
         #: unless this host was paused.
@@ -294,7 +302,7 @@ class ClusterLock:
                 self.held_since_s = state.now_s
                 self._said.clear()
                 state.trouble(_TROUBLE, "")
-                self.on_latency(took_s)
+                self._on_latency(took_s)
                 state.log(LogLevel.NOTICE, f"{self.name} is held, taken in {took_s:.3f} s")
                 if took_s * 1000 > state.tunables.reclock_latency_ms:
                     state.log(LogLevel.WARNING, f"{self.name} is slow: taking it took {took_s:.3f} s")
@@ -323,7 +331,7 @@ class ClusterLock:
         state = self._state
         self._check = None
         if not check.is_patrol:
-            self.on_check_latency(state.now_s - check.began_s)
+            self._on_check_latency(state.now_s - check.began_s)
         self._note_disk(answer)
         if answer.outcome in (LockOutcome.HELD, LockOutcome.CONTENDED):
             state.trouble(_TROUBLE, "")
@@ -331,7 +339,7 @@ class ClusterLock:
         reason = ""
         if answer.outcome is LockOutcome.HELD:
             state.emit(DropLock(check.attempt))
-            reason = self.on_free(state.leader, check.hold) if is_led else ""
+            reason = self._on_free(state.leader, check.hold) if is_led else ""
         elif answer.outcome is LockOutcome.CONTENDED:
             state.lock.view = seen(state.leader) if is_led else ""
         else:
@@ -349,9 +357,6 @@ class ClusterLock:
         elif reason:
             state.want_recovery(reason)
 
-    def _refuse(self, leader: int, _hold: str) -> str:
-        return f"this node could take {self.name} although leader {leader} holds it"
-
     def _note_disk(self, answer: LockAnswered) -> None:
         if answer.outcome in (LockOutcome.HELD, LockOutcome.CONTENDED):
             self._state.lock.disk = answer.disk
@@ -368,11 +373,3 @@ class ClusterLock:
         waited, check.waited = check.waited, []
         for promise in waited:
             promise.resolve(reason)
-
-
-def _ignore_reason(_reason: str) -> None:
-    """Default of `on_lost`."""
-
-
-def _ignore_seconds(_seconds: float) -> None:
-    """Default of `on_latency` and `on_check_latency`."""

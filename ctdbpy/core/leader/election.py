@@ -89,7 +89,6 @@ class Election:
         self._since = state.timeval(state.now_s)
         state.listen(SRVID_LEADER, self._leader_heard)
         state.listen(SRVID_ELECTION, self._claim_heard)
-        self._lock.on_lost = lambda reason: self.resign(f"the cluster lock is lost: {reason}")
         self._silence_s = state.now_s + FIRST_WAIT_S
         self._could_lead = state.can_lead()
 

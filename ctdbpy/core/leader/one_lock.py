@@ -47,7 +47,6 @@ class OneLock:
         self._state = state
         self._lock = lock
         self._flags = flags
-        lock.on_free = self._free
         if not lock.is_needed:
             state.lock.view = NO_LOCK
         #: When to check the lock next. The first check is at once, to see whether the lock file lies on a
@@ -66,7 +65,7 @@ class OneLock:
 
     # -- what the nodes find ----------------------------------------------------------------------
 
-    def _free(self, leader: int, hold: str) -> str:
+    def found_free(self, leader: int, hold: str) -> str:
         """This node could take the lock although `leader` leads.
 
         Returns why a recovery must not end now, "" if it may.

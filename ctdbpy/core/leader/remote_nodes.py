@@ -84,7 +84,6 @@ class RemoteNodes:
         self._jobs = jobs
         self._commits = commits
         self._taken_in = taken_in
-        commits.on_stored = self._stored
         self._nodes: dict[int, _Remote] = {}
         #: The generation into which nodes are taken. Invalid until this leader's next recovery is done.
         self._generation = INVALID_GENERATION
@@ -364,7 +363,7 @@ class RemoteNodes:
             await self._runner.sleep(max(state.tunables.recover_interval, 1))
         self.lost(pnn, "it does not serve")
 
-    def _stored(self, database: Database, buffer: bytes) -> None:
+    def stored(self, database: Database, buffer: bytes) -> None:
         for node in self._nodes.values():
             if node.forwarding is not None:
                 node.forwarding.add(database, buffer)

@@ -38,8 +38,6 @@ class Flags:
         self._waits_for: int | None = None
         #: If that leader is lost: how long another node may take to become leader.
         self._leaderless_until_s: float | None = None
-        #: This node has just become inactive. `Components.settle` freezes its databases and drops the map.
-        self.left = False
 
     def change_own(self, add: NodeFlag, remove: NodeFlag, reason: str) -> bool:
         """Set and clear flags of this node. Returns False if nothing changed."""
@@ -48,7 +46,7 @@ class Flags:
         old = state.own.flags
         changed = state.set_flags(state.pnn, (state.own.flags | add) & ~remove, reason)
         if state.is_inactive and not was_inactive:
-            self.left = True
+            state.departures += 1
             state.set_recmode(RecoveryMode.ACTIVE, reason)
         if changed:
             # Tell all nodes at once. The leader would notice by itself, but only within a second.
@@ -141,7 +139,7 @@ class Flags:
         if self._ban_over_s is None or now_s < self._ban_over_s:
             return
         if not self._is_frozen:
-            self.left = True
+            self._state.departures += 1
             self._keep_out(
                 self._state.tunables.recovery_ban_period,
                 "the last ban is over, but not all databases are frozen",

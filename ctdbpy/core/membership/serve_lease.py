@@ -46,8 +46,6 @@ class ServeLease:
         #: Stopped or banned nodes with databases that are not frozen yet: since when the recovery waits for
         #: each node.
         self._leaving_s: dict[int, float] = {}
-        #: This node has just been suspended: `Components.settle` has to freeze the databases.
-        self.stopped = False
 
     # -- what the guard says ----------------------------------------------------------------------
 
@@ -100,7 +98,7 @@ class ServeLease:
             return
         if not self._stands_still():
             # Needed again if a recovery thawed databases and then failed.
-            self.stopped = True
+            state.lease.suspensions += 1
             self._still_by_s = state.now_s + STILL_WITHIN_S
         if state.lease.suspended:
             if any(each.freeze in (Freeze.THAWED, Freeze.THAWING) for each in state.databases.values()):

@@ -62,6 +62,19 @@ class Freezes:
         self._commits: dict[int, Promise[Outcome]] = {}
         #: By database: the end of the last operation requested with `in_turn`.
         self._turns: dict[int, Promise[None]] = {}
+        self._departures_seen = 0
+        self._suspensions_seen = 0
+
+    def settle(self) -> None:
+        """Freeze all databases if this node has just been banned, stopped or suspended."""
+        state = self._state
+        if self._departures_seen != state.departures:
+            self._departures_seen = state.departures
+            self.invalidate()
+            self._runner.spawn("freeze all", self.freeze_all())
+        if self._suspensions_seen != state.lease.suspensions:
+            self._suspensions_seen = state.lease.suspensions
+            self._runner.spawn("suspend", self.freeze_all_keeping_records())
 
     async def in_turn(
         self, database: Database, act: Callable[[], Reply | Coroutine[Any, Any, Reply]]

@@ -30,11 +30,11 @@ T = TypeVar("T")
 class RemoteCommits:
     """On the main site: announces commits. On a remote node: stores them in order, and waits for them."""
 
-    def __init__(self, state: State, runner: Runner) -> None:
+    def __init__(self, state: State, runner: Runner, on_stored: Callable[[Database, bytes], None]) -> None:
         self._state = state
         self._runner = runner
         #: Called with each commit that this node of the main site has stored, in their order.
-        self.on_stored: Callable[[Database, bytes], None] = lambda _database, _buffer: None
+        self._on_stored = on_stored
         #: By database: the end of the last act that `in_turn` was given.
         self._turns: dict[int, Promise[None]] = {}
         #: By database: its generation when a commit may have been stored into the wrong copy.
@@ -93,7 +93,7 @@ class RemoteCommits:
     ) -> Reply:
         reply = await write()
         if reply.is_good:
-            self.on_stored(database, buffer)
+            self._on_stored(database, buffer)
             if self._state.sites.members and (number := number_after(buffer)):
                 self._announce(self._state.sites.members, database, number)
         return reply

@@ -25,14 +25,20 @@ class Stand:
         nodes = (NodeAddress(0, "10.0.0.1"), NodeAddress(1, "10.0.0.2"))
         config = NodeConfig(0, nodes, Tunables(), cluster_lock=lock)
         self.state = State(config, FakeRecords())
-        self.room = ClusterLock(self.state)
         self.answers: list[tuple[LockOutcome, str]] = []
         self.losses: list[str] = []
         self.latencies: list[float] = []
         self.check_latencies: list[float] = []
-        self.room.on_lost = self.losses.append
-        self.room.on_latency = self.latencies.append
-        self.room.on_check_latency = self.check_latencies.append
+        self.room = ClusterLock(
+            self.state,
+            on_lost=self.losses.append,
+            on_free=self.refuse,
+            on_latency=self.latencies.append,
+            on_check_latency=self.check_latencies.append,
+        )
+
+    def refuse(self, leader: int, _hold: str) -> str:
+        return f"this node could take {self.room.name} although leader {leader} holds it"
 
     def take(self) -> None:
         self.room.take(lambda outcome, text: self.answers.append((outcome, text)))
