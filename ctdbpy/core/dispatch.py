@@ -169,7 +169,7 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             host.stop_event(event_id)
         case effects.TellAdministrator(event, facts):
             host.tell_administrator(event, facts)
-        case effects.PutAddress() | effects.RemoveAddress() | effects.KillConnections():
+        case effects.PutAddress() | effects.RemoveAddress():
             host.change_addresses(effect)
         case effects.HoldAnswers() | effects.PartFromClients() | effects.SendTickles():
             host.change_addresses(effect)

@@ -515,13 +515,6 @@ class SendTickles:
 
 
 @dataclass(frozen=True, slots=True)
-class KillConnections:
-    """End all TCP connections that this host has at the address. Listening sockets stay open."""
-
-    address: str
-
-
-@dataclass(frozen=True, slots=True)
 class NotifyServiceManager:
     """Tell the service manager the state of the node, with `READY=1` once it is `ready`."""
 
@@ -546,7 +539,6 @@ AddressEffect = (
     | AnnounceAddress
     | StopAnnouncing
     | SendTickles
-    | KillConnections
 )
 
 Effect = (

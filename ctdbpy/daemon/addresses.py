@@ -35,9 +35,7 @@ DEED_LIMIT_S: Final = 10.0
 
 #: Effects that are answered by an `AddressDone`.
 _Deed = effects.PutAddress | effects.RemoveAddress | effects.HoldAnswers | effects.PartFromClients
-Effect = (
-    _Deed | effects.AnnounceAddress | effects.StopAnnouncing | effects.SendTickles | effects.KillConnections
-)
+Effect = _Deed | effects.AnnounceAddress | effects.StopAnnouncing | effects.SendTickles
 
 
 class Addresses(Protocol):
@@ -282,8 +280,6 @@ def _line_of(effect: Effect) -> str:
             return f"hush {address}"
         case effects.SendTickles(connections):
             return " ".join(("tickle", *_ends(connections)))
-        case effects.KillConnections(address):
-            return f"kill {address}"
 
 
 def _ends(connections: Iterable[Connection]) -> Iterable[str]:

@@ -124,7 +124,7 @@ class SimNodeHost:
                 self._node.host.carry_out(effect)
             case effects.AnnounceAddress() | effects.StopAnnouncing():
                 pass
-            case effects.SendTickles() | effects.KillConnections():
+            case effects.SendTickles():
                 pass
 
     def tell_service_manager(self, text: str, *, ready: bool) -> None:

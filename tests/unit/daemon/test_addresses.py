@@ -100,7 +100,6 @@ def test_orders_without_a_helper_go_to_the_next_one(
         addresses.carry_out(effects.AnnounceAddress("10.0.0.1", "eth0", (wake,)))
         addresses.carry_out(effects.RemoveAddress(2, "10.0.0.1"))
         addresses.carry_out(effects.StopAnnouncing("10.0.0.1"))
-        addresses.carry_out(effects.KillConnections("10.0.0.1"))
         addresses.stop()
         os.close(lease)
         with theirs, theirs.makefile() as lines:
@@ -108,7 +107,7 @@ def test_orders_without_a_helper_go_to_the_next_one(
 
     assert asyncio.run(run()) == (
         "lease 5\npriority\nput 1 10.0.0.1 24 eth0\n"
-        "announce 10.0.0.1 eth0 10.0.0.1 445 10.0.0.9 1234\nremove 2 10.0.0.1\nhush 10.0.0.1\nkill 10.0.0.1\n"
+        "announce 10.0.0.1 eth0 10.0.0.1 445 10.0.0.9 1234\nremove 2 10.0.0.1\nhush 10.0.0.1\n"
     )
 
 
