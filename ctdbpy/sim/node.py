@@ -223,7 +223,9 @@ class SimNode:
     def jump_clock(self, seconds: float) -> None:
         """Set the wall clock ahead or back, as ntpd or an administrator does."""
         self.world.say(f"the clock of n{self.pnn} jumps by {seconds:.0f} s")
-        self.later(0.0, lambda: self.step(inputs.ClockSet(self.node.state.wall_offset_s + seconds)))
+        # The kernel's clock does not go back further than to 1970.
+        offset_s = max(self.node.state.wall_offset_s + seconds, 1.0 - self.world.now_s)
+        self.later(0.0, lambda: self.step(inputs.ClockSet(offset_s)))
 
     def count_boots(self, offset_s: float) -> None:
         """Let the time of all boots have passed for this node (`BOOT_S`). This is no jump of its clock."""

@@ -124,7 +124,7 @@ class SelfReports:
         state.wall_offset_s = wall_offset_s
         state.history.set_clock(ahead_us)
         if self._suspended is not None:
-            self._suspended = replace(self._suspended, wall_us=self._suspended.wall_us + ahead_us)
+            self._suspended = replace(self._suspended, wall_us=max(0, self._suspended.wall_us + ahead_us))
 
     # -- accounts of other nodes ----------------------------------------------------------------
 
