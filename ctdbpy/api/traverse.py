@@ -28,11 +28,10 @@ from ctdbpy.wire.srvids import SRVID_CLIENT_RANGE
 _READ_BYTES: Final = 1 << 18
 #: A node has work if it gets so many calls for records in a second.
 BUSY_CALLS: Final = 100
-#: A traverse then uses this share of one processor in this process. The daemons' walks wait for it.
-BUSY_SHARE: Final = 0.03
+#: A traverse then reads so many bytes a second. It must not be much slower: the buffers of the daemons hold
+#: tens of megabytes, and a daemon ends a traverse if its backlog lasts for TraverseTimeout.
+BUSY_BYTES: Final = 6_000_000
 _LOOK_S: Final = 0.2
-#: At least 2 MB a second: the daemon ends a traverse if its backlog lasts for TraverseTimeout.
-_REST_MAX_S: Final = 0.12
 
 
 async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGenerator[bytes, None]:
@@ -46,21 +45,23 @@ async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGe
             )
         pace = _Pace(daemon)
         async with aclosing(_parts(socket, db_id, with_headers, daemon.timeout_s)) as parts:
-            async for part, cost_s in parts:
+            async for part, size in parts:
                 yield part
-                await pace.rest(cost_s)
+                await pace.rest(size)
         # The daemon ends a traverse in the same way if a node with records is lost, or if time is up.
-        if await _circumstances(daemon) != before:
-            raise Incomplete(
-                f"cannot tell all records of '{database}': the cluster has changed meanwhile, or the reader "
-                "paused for longer than TraverseTimeout"
+        if (after := await _circumstances(daemon)) != before:
+            why = (
+                "the cluster has changed meanwhile"
+                if after[:2] != before[:2]
+                else "a traverse on this node has reached TraverseTimeout; read faster, or raise that tunable"
             )
+            raise Incomplete(f"cannot tell all records of '{database}': {why}")
 
 
 async def _parts(
     socket: str, db_id: int, with_headers: bool, timeout_s: float
-) -> AsyncGenerator[tuple[bytes, float], None]:
-    """Each message, and the processor time that it took. The records have a connection of their own."""
+) -> AsyncGenerator[tuple[bytes, int], None]:
+    """Each message, and how many bytes were read for it. The records have a connection of their own."""
     protocol, srvid = Protocol(), SRVID_CLIENT_RANGE | secrets.randbits(56)
     start = TraverseStartExt(db_id, protocol.new_id(), srvid, False)
     try:
@@ -73,7 +74,6 @@ async def _parts(
                     data = await reader.read(_READ_BYTES)
                 if not data:
                     raise ConnectionError("it closed the connection")
-                began_s = time.thread_time()
                 protocol.feed(data)
                 records = protocol.next_records(srvid)
                 while (packet := protocol.next_packet()) is not None:
@@ -81,7 +81,7 @@ async def _parts(
                         answer_of(Control.TRAVERSE_START_EXT, packet)
                     records += protocol.next_records(srvid)
                 if part := _packed(records, with_headers):
-                    yield part, time.thread_time() - began_s
+                    yield part, len(data)
                 if records and records[-1] == (b"", b""):
                     return
     except TimeoutError:
@@ -111,9 +111,10 @@ class _Pace:
         self._calls: int | None = None
         self._looked_s = 0.0
         self._is_busy = True
+        self._due_s = 0.0
 
-    async def rest(self, cost_s: float) -> None:
-        """Pause after work that took this much processor time."""
+    async def rest(self, size: int) -> None:
+        """Pause after reading this many bytes."""
         now_s = time.monotonic()
         if now_s - self._looked_s >= _LOOK_S:
             calls = (await self._daemon.ask(Control.STATISTICS)).total_calls
@@ -121,7 +122,8 @@ class _Pace:
                 self._is_busy = abs(calls - self._calls) >= BUSY_CALLS * (now_s - self._looked_s)
             self._calls, self._looked_s = calls, now_s
         if self._is_busy:
-            await asyncio.sleep(min(cost_s / BUSY_SHARE, _REST_MAX_S))
+            self._due_s = max(self._due_s + size / BUSY_BYTES, now_s)
+            await asyncio.sleep(self._due_s - now_s)
 
 
 async def _database_id(daemon: Connection, name: str) -> int:
