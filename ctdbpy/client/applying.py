@@ -33,7 +33,7 @@ from ctdbpy.config.loglevels import LOG_LEVELS
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.own import NEEDS_ADMINISTRATOR
+from ctdbpy.wire.extensions import NEEDS_ADMINISTRATOR
 from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest, NodeEntry, TunableValue
 

@@ -14,7 +14,7 @@ from ctdbpy.client.verdict import TROUBLE
 from ctdbpy.config.facts import ADDRESS, NODE, changes, is_shared, parse_facts
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.own import GIVEN_FILE
+from ctdbpy.wire.extensions import GIVEN_FILE
 from ctdbpy.wire.structures import ConfigurationReport, ConfigurationRequest, ReasonReport
 
 #: Clocks may differ by this much without a warning: logs of nodes can still be read side by side.

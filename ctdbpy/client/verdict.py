@@ -165,6 +165,9 @@ def _outage(sight: Sight) -> Iterator[Finding]:
     # If the asked node itself is suspended, its own reason is the most precise.
     why = (still.get(sight.pnn) or whys)[0]
     where = " here" if CUT_OFF in why else ""
+    if not where and any(map(_is_gone, sight.nodes)):
+        # Nodes that this one cannot reach may serve without it.
+        where = f", as far as node {sight.pnn} can see"
     yield Finding(Level.ERROR, Cause.NO_SERVICE, f"no node serves{where}: {why}", _repair(sight, why))
 
 
@@ -327,10 +330,12 @@ _HINTS: Final = (
         r"what nodes need to serve",
         "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
     ),
+    (r"cluster lock.*mount the cluster file system", "mount the cluster file system on that node"),
     (
         r"cluster lock",
         "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",
     ),
+    (r"UDP port \d+ is blocked", "open that UDP port between the private addresses of the nodes"),
     (
         r" 4379|blocked",
         "start ctdbpyd there, or open TCP and UDP port 4379; 'ctdbctl config check' names a firewall's rule",
@@ -342,6 +347,7 @@ _HINTS: Final = (
     ),
     (r"link broke|flap", "look at the cable, card, switch port and duplex setting of its private network"),
     (r"[Nn]o space left|disk is full|is used to \d+ %", "make room on that file system"),
+    (r"has just started", "wait for its first 'monitor' event; if that takes long, see its log"),
     (r"another machine", "take the address off that machine, or out of the public addresses"),
 )
 

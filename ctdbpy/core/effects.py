@@ -13,7 +13,7 @@ from enum import Enum, IntEnum
 from ctdbpy.core.inputs import NodeAddress, PublicAddress
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.addresses import Connection
-from ctdbpy.wire.own import ConfigurationAction
+from ctdbpy.wire.extensions import ConfigurationAction
 from ctdbpy.wire.tunables import Tunables
 
 
@@ -287,7 +287,7 @@ class ReadHomeNodes:
 class LookAtConfiguration:
     """Compare how the node runs with its files, or with a cluster file. `inputs.ConfigurationSeen` answers.
 
-    action, text, replaces: as in the request (`wire.own.ConfigurationRequest`).
+    action, text, replaces: as in the request (`wire.extensions.ConfigurationRequest`).
     is_trusted: a program on this host asks, or a node over a secure link. Others may not change which
         programs run as root here.
     unheard: connected nodes from which no heartbeats arrive.

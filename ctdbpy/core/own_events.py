@@ -11,7 +11,7 @@ from collections import deque
 from typing import Final
 
 from ctdbpy.core.procedures import Promise
-from ctdbpy.wire.own import EVENTS_TOLD_MAX, NodeEvent, NodeEvents
+from ctdbpy.wire.extensions import EVENTS_TOLD_MAX, NodeEvent, NodeEvents
 from ctdbpy.wire.structures import Reason
 
 OWN_EVENTS_MAX: Final = 1000

@@ -39,14 +39,14 @@ from ctdbpy.core.quorum import Quorum
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.addresses import primary_name
 from ctdbpy.host.whole_files import replace_file
-from ctdbpy.wire.link_security import LinkSecurity, LinkStates
-from ctdbpy.wire.own import (
+from ctdbpy.wire.extensions import (
     CONFIGURATION_TEXT_MAX,
     GIVEN_FILE,
     NEEDS_ADMINISTRATOR,
     ConfigurationAction,
     ConfigurationReport,
 )
+from ctdbpy.wire.link_security import LinkSecurity, LinkStates
 
 ScriptOptions = Mapping[str, Mapping[str, str]]
 

@@ -89,7 +89,7 @@ class Guard:
         self._check: asyncio.TimerHandle | None = None
         #: The last time that the guard noted, and for how many seconds it has stayed the same.
         self._looked_us = 0
-        self._still_s = 0
+        self._hung_s = 0
         self._lease = LeaseWatch(lambda: poller.has_lease, self._later, self._tell_lease)
         #: Called with whether a lease is needed, and how many µs the guard has to write the first one.
         self.on_lease: list[Callable[[bool, int], None]] = [poller.want_lease]
@@ -262,14 +262,14 @@ class Guard:
         """End a guard that hangs. Counts its own calls, because the whole host may have been paused."""
         self._check = self._loop.call_later(1.0, self._check_again)
         (looked_us,) = _LOOKED.unpack_from(self._page)
-        self._still_s = self._still_s + 1 if looked_us == self._looked_us else 0
+        self._hung_s = self._hung_s + 1 if looked_us == self._looked_us else 0
         self._looked_us = looked_us
         if not looked_us and self._watchdog_fd >= 0:
             # No guard has run yet, so this node has never had a lease, and must not be reset.
             disarm(self._watchdog_fd)
         limit_s = HANGS_S if looked_us else STARTS_S
-        if self._still_s >= limit_s and self._process is not None:
-            self._still_s = 0
+        if self._hung_s >= limit_s and self._process is not None:
+            self._hung_s = 0
             self._ended(f"it has hung for {limit_s} s")
 
     def _close(self, *, kill: bool = False) -> None:

@@ -32,8 +32,8 @@ from ctdbpy.host.notify import Notifier
 from ctdbpy.net.links import Links
 from ctdbpy.store.databases import Health
 from ctdbpy.wire.cluster_keys import ClusterKey
+from ctdbpy.wire.extensions import ConfigurationAction
 from ctdbpy.wire.link_security import LinkSecurity
-from ctdbpy.wire.own import ConfigurationAction
 
 log = logging.getLogger("ctdbpy.daemon")
 

@@ -124,8 +124,8 @@ class SimNode:
         self._daemon_held: list[Callable[[], None]] = []
         self._slow_until_s = 0.0
         self._clock_error_s = 0.0
-        self._still_s = 0.0
-        self._still_since_s = 0.0
+        self._held_s = 0.0
+        self._held_since_s = 0.0
         self._pending: list[inputs.Input] = []
         self._is_busy = False
         #: By client id: delivers bytes to the local program.
@@ -279,14 +279,14 @@ class SimNode:
     def ran_s(self) -> float:
         """The virtual time without the time in which this node was paused or stalled."""
         now_s = self.world.now_s
-        return now_s - self._still_s - (now_s - self._still_since_s if self.is_held else 0.0)
+        return now_s - self._held_s - (now_s - self._held_since_s if self.is_held else 0.0)
 
     def pause(self, seconds: float) -> None:
         """Pause the whole machine. Everything that would happen on it happens afterwards."""
         if self.is_paused:
             return
         self.world.say(f"n{self.pnn} pauses for {seconds:.3f} s")
-        self._stand_still()
+        self._begin_hold()
         self.is_paused = True
         self.on_addresses(self)
         self._after(seconds, self._go_on)
@@ -296,7 +296,7 @@ class SimNode:
         if self.is_stalled:
             return
         self.world.say(f"n{self.pnn} stalls for {seconds:.3f} s")
-        self._stand_still()
+        self._begin_hold()
         self.is_stalled = True
         self._after(seconds, self._end_stall)
 
@@ -309,18 +309,18 @@ class SimNode:
     def is_slow(self) -> bool:
         return self.world.now_s < self._slow_until_s
 
-    def _stand_still(self) -> None:
+    def _begin_hold(self) -> None:
         if not self.is_held:
-            self._still_since_s = self.world.now_s
+            self._held_since_s = self.world.now_s
 
-    def _move_again(self) -> None:
+    def _end_hold(self) -> None:
         if not self.is_held:
-            self._still_s += self.world.now_s - self._still_since_s
+            self._held_s += self.world.now_s - self._held_since_s
 
     def _go_on(self) -> None:
         self.world.say(f"n{self.pnn} goes on")
         self.is_paused = False
-        self._move_again()
+        self._end_hold()
         self.on_addresses(self)
         self.guard.resume()
         held, self._machine_held = self._machine_held, []
@@ -333,7 +333,7 @@ class SimNode:
             return
         self.world.say(f"n{self.pnn} stalls no more")
         self.is_stalled = False
-        self._move_again()
+        self._end_hold()
         self._take_turn()
 
     def _take_turn(self) -> None:

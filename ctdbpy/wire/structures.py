@@ -29,6 +29,23 @@ from ctdbpy.wire.databases import (
     TraverseStartExt,
 )
 from ctdbpy.wire.events import EventStatus
+from ctdbpy.wire.extensions import (
+    ConfigurationAction,
+    ConfigurationReport,
+    ConfigurationRequest,
+    DbGeneration,
+    DbGenerations,
+    EventsWanted,
+    NodeEvent,
+    NodeEvents,
+    Placement,
+    Placements,
+    Reason,
+    ReasonReport,
+    Reasons,
+    ServedConnections,
+    reason_text,
+)
 from ctdbpy.wire.fences import FenceState, FenceStates, Silence, Silences
 from ctdbpy.wire.misc import (
     EchoData,
@@ -51,23 +68,6 @@ from ctdbpy.wire.nodes import (
     Timeval,
     Uptime,
     VnnMap,
-)
-from ctdbpy.wire.own import (
-    ConfigurationAction,
-    ConfigurationReport,
-    ConfigurationRequest,
-    DbGeneration,
-    DbGenerations,
-    EventsWanted,
-    NodeEvent,
-    NodeEvents,
-    Placement,
-    Placements,
-    Reason,
-    ReasonReport,
-    Reasons,
-    ServedConnections,
-    reason_text,
 )
 from ctdbpy.wire.profiles import Profile, Profiles
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader

@@ -21,7 +21,7 @@ from ctdbpy.config.quantities import whole_number
 from ctdbpy.config.values import Invalid
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.own import GIVEN_FILE
+from ctdbpy.wire.extensions import GIVEN_FILE
 from ctdbpy.wire.structures import (
     ConfigurationAction,
     ConfigurationReport,

@@ -12,7 +12,7 @@ from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.own import CONNECTIONS_NAMED_MAX
+from ctdbpy.wire.extensions import CONNECTIONS_NAMED_MAX
 from ctdbpy.wire.structures import (
     ConfigurationAction,
     ConfigurationRequest,

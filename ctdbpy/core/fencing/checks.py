@@ -14,8 +14,8 @@ from ctdbpy.core.inputs import DeviceState, FenceChecked
 from ctdbpy.core.procedures import Pending, Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import Capability, NodeFlag
+from ctdbpy.wire.extensions import reason_text
 from ctdbpy.wire.fences import FenceState, FenceStates
-from ctdbpy.wire.own import reason_text
 
 #: Devices are asked again after this time.
 INTERVAL_S: Final = 3600.0

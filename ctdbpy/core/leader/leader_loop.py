@@ -76,7 +76,7 @@ class LeaderLoop:
         self._end: Promise[None] = Promise()
         #: This node's last request for a recovery: to which leader, and why.
         self._told: tuple[int, str] = (NOBODY, "")
-        self._mesh = reachability
+        self._reachability = reachability
         self._fencing = fencing
         self._lock = cluster_lock
         self._agreeing = agreeing
@@ -111,7 +111,7 @@ class LeaderLoop:
         if not leads:
             self._due_s = None
             self._seen = None
-            self._mesh.forget()
+            self._reachability.forget()
             self._agreeing.forget()
             self._tell_leader()
             if self._looking is not None:
@@ -190,7 +190,7 @@ class LeaderLoop:
             reason = reason or self._remote.reason
             if not reason and self.may_compare:
                 reason = self._agreeing.reason()
-            wait_s = max(self._mesh.look(views), wait_for_links(state) if reason else 0.0)
+            wait_s = max(self._reachability.look(views), wait_for_links(state) if reason else 0.0)
             if {view.pnn for view in views if view.is_active} != set(state.main_active()):
                 # A node came or went after the nodes were asked. The map and the members have to come from
                 # one look, so look again.

@@ -23,7 +23,7 @@ from ctdbpy.core.state import Client, Quorum, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.own import ACCOUNT_MAX
+from ctdbpy.wire.extensions import ACCOUNT_MAX
 from ctdbpy.wire.packets import ReqControl
 from ctdbpy.wire.srvids import SRVID_ACCOUNT, SRVID_ORDER
 from ctdbpy.wire.structures import Reason, ReasonReport, Reasons, reason_text

@@ -20,7 +20,7 @@ from ctdbpy.wire.constants import Capability, NodeFlag, RunState
 
 #: A suspended node ends its daemon if databases are not frozen after this time. Freezing needs all record
 #: locks, and local programs hold those only for moments.
-STILL_WITHIN_S: Final = 2.0
+FROZEN_WITHIN_S: Final = 2.0
 #: How long a node in a recovery may take to get its lease.
 PATIENCE_S: Final = 0.3
 #: Exit code if databases cannot be frozen. The service manager restarts the daemon, which then gets its
@@ -39,7 +39,7 @@ class ServeLease:
         self._state = state
         self._told: UpdateGuard | None = None
         self._leaderless_s: float | None = None
-        self._still_by_s: float | None = None
+        self._frozen_by_s: float | None = None
         #: When a suspension is logged at the latest, even if the guard has not said why.
         self._say_by_s: float | None = None
         self._change: Promise[None] = Promise()
@@ -96,10 +96,10 @@ class ServeLease:
                 # The first recovery has just ended. Without another one, the engine executes no call.
                 state.want_recovery(reason)
             return
-        if not self._stands_still():
+        if not self._serves_nothing():
             # Needed again if a recovery thawed databases and then failed.
             state.lease.suspensions += 1
-            self._still_by_s = state.now_s + STILL_WITHIN_S
+            self._frozen_by_s = state.now_s + FROZEN_WITHIN_S
         if state.lease.suspended:
             if any(each.freeze in (Freeze.THAWED, Freeze.THAWING) for each in state.databases.values()):
                 # A recovery has thawed databases and is about to end. Ask for another one, or this node would
@@ -183,7 +183,7 @@ class ServeLease:
             needed=self._needed(leads, leased),
             leader=state.leader if state.quorum is not Quorum.NONE and state.is_led else NOBODY,
             linked=leased,
-            still=self._stands_still(),
+            still=self._serves_nothing(),
             generation=state.generation,
             keeps=state.keeps_addresses,
             far=self._far() if state.sites.extra_s else (),
@@ -295,7 +295,7 @@ class ServeLease:
         )
         return max(0.0, since_s + state.silence_s - state.now_s)
 
-    def _stands_still(self) -> bool:
+    def _serves_nothing(self) -> bool:
         state = self._state
         if not state.lease.suspended and not state.is_inactive:
             return False
@@ -303,7 +303,7 @@ class ServeLease:
             return False
         return all(database.is_frozen for database in state.databases.values())
 
-    def _end_unless_still(self) -> None:
+    def _end_unless_frozen(self) -> None:
         """End the daemon if a database cannot be frozen: local programs could still change it.
 
         Those programs end with the daemon.
@@ -311,7 +311,7 @@ class ServeLease:
         state = self._state
         moving = [each.name for each in state.databases.values() if not each.is_frozen]
         if state.lease.suspended and not state.membership.map_is_new and moving:
-            text = f"cannot suspend: {len(moving)} databases are not frozen after {STILL_WITHIN_S:g} s"
+            text = f"cannot suspend: {len(moving)} databases are not frozen after {FROZEN_WITHIN_S:g} s"
             state.log(
                 LogLevel.ERROR,
                 f"{text} ({', '.join(sorted(moving)[:3])} …); see which programs lock their files",
@@ -326,7 +326,7 @@ class ServeLease:
     @property
     def deadline_s(self) -> float | None:
         """When `wake` has something to do."""
-        moments = (self._leaderless_s, self._still_by_s, self._say_by_s)
+        moments = (self._leaderless_s, self._frozen_by_s, self._say_by_s)
         return min((each for each in moments if each is not None), default=None)
 
     def wake(self, now_s: float) -> None:
@@ -336,9 +336,9 @@ class ServeLease:
         """
         if self._say_by_s is not None and now_s >= self._say_by_s:
             self._say_why()
-        if self._still_by_s is not None and now_s >= self._still_by_s:
-            self._still_by_s = None
-            self._end_unless_still()
+        if self._frozen_by_s is not None and now_s >= self._frozen_by_s:
+            self._frozen_by_s = None
+            self._end_unless_frozen()
         if self._leaderless_s is not None and now_s >= self._leaderless_s:
             self._leaderless_s = None
             self.suspend("no node leads")

@@ -37,7 +37,7 @@ CAUSES = {
     "all is well": (sight(), "OK: 3 nodes serve, and 2 public addresses", ""),
     "the majority is missing": (
         sight(NodeFlag(0), GONE, GONE, reasons=(said(0, MINORITY, kind=SUSPENDED),), is_recovering=True),
-        f"ERROR: no node serves: {MINORITY}",
+        f"ERROR: no node serves, as far as node 0 can see: {MINORITY}",
         "start ctdbpyd on nodes 1, 2, or repair the network",
     ),
     "recoveries fail": (
@@ -62,7 +62,7 @@ CAUSES = {
     ),
     "too few nodes have started": (
         sight(NodeFlag(0), GONE, GONE, leader=None, is_recovering=True),
-        "ERROR: no node serves: 1 of 3 nodes is up, and no node leads",
+        "ERROR: no node serves, as far as node 0 can see: 1 of 3 nodes is up, and no node leads",
         "start ctdbpyd on nodes 1, 2, or repair the network",
     ),
     "no node leads": (sight(is_recovering=True), "ERROR: no node serves: no node leads", "'ctdbctl why'"),
@@ -110,6 +110,21 @@ CAUSES = {
         sight(NodeFlag(0), GONE, reasons=(said(1, "ETIMEDOUT (is TCP port 4379 blocked?)", GONE),)),
         "WARNING: node 1 cannot be reached: ETIMEDOUT (is TCP port 4379 blocked?)",
         "start ctdbpyd there, or open TCP and UDP port 4379",
+    ),
+    "only the port of heartbeats is closed": (
+        sight(reasons=(said(1, "UDP port 4379 is blocked", kind=TROUBLE),)),
+        "WARNING: node 1: UDP port 4379 is blocked",
+        "open that UDP port",
+    ),
+    "a file system is not mounted": (
+        sight(reasons=(said(1, "cannot take cluster lock: mount the cluster file system", kind=TROUBLE),)),
+        "WARNING: node 1: cannot take cluster lock: mount the cluster file system",
+        "mount the cluster file system on that node",
+    ),
+    "a node starts": (
+        sight(NodeFlag.UNHEALTHY, reasons=(said(0, "the node has just started", NodeFlag.UNHEALTHY),)),
+        "WARNING: node 0 is unhealthy: the node has just started",
+        "wait for its first 'monitor' event",
     ),
     "a service is ill": (
         sight(NodeFlag.UNHEALTHY, reasons=(said(0, "50.samba failed", NodeFlag.UNHEALTHY),)),

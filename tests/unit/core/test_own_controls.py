@@ -21,7 +21,7 @@ from ctdbpy.core.requests import Reply
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, UNKNOWN_PNN, RunState
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.own import EVENTS_TOLD_MAX
+from ctdbpy.wire.extensions import EVENTS_TOLD_MAX
 from ctdbpy.wire.structures import (
     ConfigurationAction,
     ConfigurationRequest,

@@ -11,7 +11,7 @@ from ctdbpy.core.node_history import EVENTS_MAX
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.own import REASON_TEXT_MAX
+from ctdbpy.wire.extensions import REASON_TEXT_MAX
 from ctdbpy.wire.srvids import SRVID_ACCOUNT, SRVID_ORDER
 from ctdbpy.wire.structures import BanState, NodeFlagChange, Reason, ReasonReport, Reasons, reason_text
 from tests.unit.core.clusters import Cluster
