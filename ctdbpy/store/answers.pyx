@@ -15,6 +15,10 @@ from libcpp cimport bool as cbool
 from libcpp.string cimport string
 
 from ctdbpy.store.engine_types cimport CONN_CLIENT, Conn, Db, Header, load32, load64, store32
+from ctdbpy.store.fields cimport (
+    AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_DESTNODE, AT_REPLY_DATA, AT_REPLY_DATALEN,
+    AT_REPLY_ERRORLEN, AT_REPLY_STATUS, AT_REQID,
+)
 from ctdbpy.store.ownership cimport Ownership
 from ctdbpy.store.records cimport DB_EVERYWHERE, DELETIONS_MAX
 
@@ -39,7 +43,7 @@ cdef class Answers(Ownership):
     cdef void client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
         cdef uint32_t destnode
         if n >= CONTROL_DATA:
-            destnode = load32(p + 20)
+            destnode = load32(p + AT_DESTNODE)
             if (destnode == CURRENT_NODE or destnode == self.pnn) and self.answer_control(conn, p, n):
                 return
         Ownership.client_control(self, conn, p, n)
@@ -60,10 +64,10 @@ cdef class Answers(Ownership):
                                       reqid, self.pnn if conn.kind == CONN_CLIENT else conn.pnn, self.pnn)
         if p == NULL:
             return NULL
-        store32(p + 32, status)
-        store32(p + 36, <uint32_t>datalen)
-        store32(p + 40, <uint32_t>errorlen)
-        store32(p + 44, 0)
+        store32(p + AT_REPLY_STATUS, status)
+        store32(p + AT_REPLY_DATALEN, <uint32_t>datalen)
+        store32(p + AT_REPLY_ERRORLEN, <uint32_t>errorlen)
+        store32(p + AT_REPLY_DATA, 0)
         return p + REPLY_CONTROL_DATA
 
     cdef cbool answer_control(self, Conn *asker, char *p, size_t n) noexcept nogil:
@@ -71,7 +75,7 @@ cdef class Answers(Ownership):
         cdef uint32_t opcode, length
         if n < CONTROL_DATA:
             return False
-        opcode, length = load32(p + 32), load32(p + 56)
+        opcode, length = load32(p + AT_CONTROL_OPCODE), load32(p + AT_CONTROL_DATALEN)
         if length > n - CONTROL_DATA:
             return False
         if opcode == SCHEDULE_FOR_DELETION:
@@ -83,8 +87,8 @@ cdef class Answers(Ownership):
                 return False
         else:
             return False
-        if not load32(p + 52) & CONTROL_NOREPLY:
-            self.reply_to(asker, load32(p + 28), 0, 0, 0)
+        if not load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY:
+            self.reply_to(asker, load32(p + AT_REQID), 0, 0, 0)
         return True
 
     cdef cbool schedule_here(self, const char *data, uint32_t n) noexcept nogil:

@@ -20,6 +20,9 @@ from libcpp.deque cimport deque
 from ctdbpy.store.engine_types cimport (
     CONN_CLIENT, Conn, Db, Header, Pending, Queued, hash64, load32, store32,
 )
+from ctdbpy.store.fields cimport (
+    AT_BODY, AT_CALL_FLAGS, AT_CALL_HOPCOUNT, AT_CALL_ID, AT_REPLY_DATALEN, AT_REPLY_STATUS, AT_REQID,
+)
 from ctdbpy.store.waiting cimport DONE, Waiting
 
 cdef enum:
@@ -55,7 +58,7 @@ cdef class Calls(Waiting):
 
         client_id: the client that made the call; 0 if the engine itself did.
         """
-        cdef uint32_t slot, flags = load32(p + 32)
+        cdef uint32_t slot, flags = load32(p + AT_CALL_FLAGS)
         cdef Pending *pending
         cdef Conn *conn
         cdef char *q
@@ -92,12 +95,12 @@ cdef class Calls(Waiting):
             # No link: the call stays in the table. A recovery follows a broken link,
             # and sends the call again.
             return
-        memcpy(q + 32, p + 32, n - 32)
-        store32(q + 44, 0)
+        memcpy(q + AT_BODY, p + AT_BODY, n - AT_BODY)
+        store32(q + AT_CALL_HOPCOUNT, 0)
         if pending.readonly:
-            store32(q + 40, CALL_FETCH_WITH_HEADER)
+            store32(q + AT_CALL_ID, CALL_FETCH_WITH_HEADER)
         else:
-            store32(q + 32, flags & ~<uint32_t>CALL_WANT_READONLY)
+            store32(q + AT_CALL_FLAGS, flags & ~<uint32_t>CALL_WANT_READONLY)
 
     # -- which node to ask -----------------------------------------------------------
 
@@ -153,8 +156,8 @@ cdef class Calls(Waiting):
         q = self.packet_to(conn, OP_REPLY_CALL, REPLY_CALL_DATA + n, reqid, self.pnn, self.pnn)
         if q == NULL:
             return
-        store32(q + 32, <uint32_t>status)
-        store32(q + 36, <uint32_t>n)
+        store32(q + AT_REPLY_STATUS, <uint32_t>status)
+        store32(q + AT_REPLY_DATALEN, <uint32_t>n)
         if n == 0:
             return
         q += REPLY_CALL_DATA
@@ -196,7 +199,8 @@ cdef class Calls(Waiting):
         cdef const char *packet = pending.packet.data()
         self.counters.call_latency.add(<double>(self.now_us - pending.start_us) / 1e6)
         self.took(b"slow call %llu", pending.db_id, self.now_us - pending.start_us)
-        self.answer(pending.client_id, load32(packet + 28), load32(packet + 40), status, header, data, datalen)
+        self.answer(pending.client_id, load32(packet + AT_REQID), load32(packet + AT_CALL_ID), status, header, data,
+                    datalen)
 
     cdef void free_pending(self, uint32_t slot) noexcept nogil:
         cdef Pending *pending = &self.pending[slot]
@@ -234,21 +238,21 @@ cdef class Calls(Waiting):
     cdef int reply_call(self, char *p, size_t n) noexcept nogil:
         """Handle an answer that does not move the record here: a read-only copy, or an error."""
         cdef Pending *pending
-        cdef uint32_t reqid = load32(p + 28), datalen
+        cdef uint32_t reqid = load32(p + AT_REQID), datalen
         cdef int32_t status
         cdef const char *data = p + REPLY_CALL_DATA
         cdef Header header
         cdef Db *db
         if n < REPLY_CALL_DATA:
             return DONE
-        datalen = load32(p + 36)
-        status = <int32_t>load32(p + 32)
+        datalen = load32(p + AT_REPLY_DATALEN)
+        status = <int32_t>load32(p + AT_REPLY_STATUS)
         if datalen > n - REPLY_CALL_DATA:
             return DONE
         pending = self.pending_of(reqid)
         if pending == NULL:
             return DONE
-        if status == 0 and (pending.readonly or load32(pending.packet.data() + 40) == CALL_FETCH_WITH_HEADER):
+        if status == 0 and (pending.readonly or load32(pending.packet.data() + AT_CALL_ID) == CALL_FETCH_WITH_HEADER):
             if datalen < HEADER_BYTES:
                 status = -1
             else:
@@ -264,7 +268,7 @@ cdef class Calls(Waiting):
 
     cdef void reply_error(self, char *p, size_t n) noexcept nogil:
         """Handle an error: the other node has not attached the database yet. Ask again after LATE_US."""
-        cdef uint32_t reqid = load32(p + 28)
+        cdef uint32_t reqid = load32(p + AT_REQID)
         cdef Pending *pending = self.pending_of(reqid)
         if pending == NULL:
             return
@@ -385,6 +389,7 @@ cdef class Calls(Waiting):
         while not waiting.empty():
             packet = waiting.front().bytes.data()
             if waiting.front().client_id != 0:
-                self.answer(waiting.front().client_id, load32(packet + 28), load32(packet + 40), -1, &header, NULL, 0)
+                self.answer(waiting.front().client_id, load32(packet + AT_REQID), load32(packet + AT_CALL_ID), -1,
+                            &header, NULL, 0)
             self.dequeued(waiting.front().client_id, waiting.front().bytes.size())
             waiting.pop_front()

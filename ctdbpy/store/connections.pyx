@@ -18,6 +18,9 @@ from libcpp.string cimport string
 from ctdbpy.store.engine_types cimport (
     CONN_CLIENT, CONN_FREE, CONN_LINK_IN, CONN_LINK_OUT, Conn, Upcall, load32, store32,
 )
+from ctdbpy.store.fields cimport (
+    AT_DESTNODE, AT_GENERATION, AT_MAGIC, AT_OPERATION, AT_REQID, AT_SRCNODE, AT_VERSION,
+)
 
 cdef enum:
     MAGIC = 0x43544442
@@ -129,8 +132,8 @@ cdef class Connections:
                 return
             if conn.inbound.size() < length:
                 return
-            operation = load32(p + 16)
-            if load32(p + 4) != MAGIC or load32(p + 8) != VERSION:
+            operation = load32(p + AT_OPERATION)
+            if load32(p + AT_MAGIC) != MAGIC or load32(p + AT_VERSION) != VERSION:
                 self.end(conn, b"packet with a wrong magic number or version")
                 return
             conn.packets_in += 1
@@ -144,7 +147,7 @@ cdef class Connections:
                     self.end(conn, b"packet of a length that is no multiple of 8")
                     return
                 # A call that is forwarded from node to node keeps the srcnode of the node that sent it first.
-                if load32(p + 24) != conn.pnn and operation != OP_REQ_CALL:
+                if load32(p + AT_SRCNODE) != conn.pnn and operation != OP_REQ_CALL:
                     self.end(conn, b"it speaks as another node: do all nodes files number the nodes alike?")
                     return
                 self.counters.node_packets_recv += 1
@@ -174,13 +177,13 @@ cdef class Connections:
             return NULL
         conn.out.end += padded
         store32(p, <uint32_t>padded)
-        store32(p + 4, MAGIC)
-        store32(p + 8, VERSION)
-        store32(p + 12, self.generation)
-        store32(p + 16, operation)
-        store32(p + 20, destnode)
-        store32(p + 24, srcnode)
-        store32(p + 28, reqid)
+        store32(p + AT_MAGIC, MAGIC)
+        store32(p + AT_VERSION, VERSION)
+        store32(p + AT_GENERATION, self.generation)
+        store32(p + AT_OPERATION, operation)
+        store32(p + AT_DESTNODE, destnode)
+        store32(p + AT_SRCNODE, srcnode)
+        store32(p + AT_REQID, reqid)
         if padded != n:
             memset(p + n, 0, padded - n)
         self.sent(conn, padded)
@@ -209,13 +212,13 @@ cdef class Connections:
             self.to_self.back().resize(padded)
             p = <char *>self.to_self.back().data()
             store32(p, <uint32_t>padded)
-            store32(p + 4, MAGIC)
-            store32(p + 8, VERSION)
-            store32(p + 12, self.generation)
-            store32(p + 16, operation)
-            store32(p + 20, pnn)
-            store32(p + 24, srcnode)
-            store32(p + 28, reqid)
+            store32(p + AT_MAGIC, MAGIC)
+            store32(p + AT_VERSION, VERSION)
+            store32(p + AT_GENERATION, self.generation)
+            store32(p + AT_OPERATION, operation)
+            store32(p + AT_DESTNODE, pnn)
+            store32(p + AT_SRCNODE, srcnode)
+            store32(p + AT_REQID, reqid)
             return p
         if pnn >= self.links_out.size() or self.links_out[pnn] < 0:
             self.counters.dropped += 1
@@ -232,7 +235,8 @@ cdef class Connections:
 
     cdef void forward(self, uint32_t pnn, const char *packet, size_t n) noexcept nogil:
         """Forward a whole packet. Its header keeps all fields except length, generation and destnode."""
-        cdef char *p = self.packet_to_node(pnn, load32(packet + 16), n, load32(packet + 28), load32(packet + 24))
+        cdef char *p = self.packet_to_node(pnn, load32(packet + AT_OPERATION), n, load32(packet + AT_REQID),
+                                           load32(packet + AT_SRCNODE))
         if p != NULL:
             memcpy(p + HEADER, packet + HEADER, n - HEADER)
 

@@ -30,6 +30,10 @@ from libcpp.vector cimport vector
 from ctdbpy.store.calls cimport CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL, REPLY_CALL_DATA, Calls
 from ctdbpy.store.connections cimport UPCALL_REVOKE
 from ctdbpy.store.engine_types cimport Buffer, Db, Header, Queued, load32, store32
+from ctdbpy.store.fields cimport (
+    AT_CALL_FLAGS, AT_CALL_ID, AT_GENERATION, AT_OPERATION, AT_REPLY_DATALEN, AT_REPLY_STATUS, AT_REQID,
+    AT_REVOKED_DB_ID, AT_REVOKED_GOOD, AT_REVOKED_KEYLEN, AT_SRCNODE,
+)
 from ctdbpy.store.libtdb cimport (
     TDB_DATA, TDB_ERR_NOEXIST, tdb_delete, tdb_error, tdb_parse_record, tdb_store, tdb_wipe_all,
 )
@@ -70,7 +74,8 @@ cdef class Delegation(Calls):
             return FAILED
         if header.dmaster != self.pnn:
             if wants_readonly and header.flags & RO_HAVE_READONLY and not header.flags & RO_REVOKING:
-                self.answer(client_id, load32(p + 28), load32(p + 40), 0, header, self.data(), self.datalen())
+                self.answer(client_id, load32(p + AT_REQID), load32(p + AT_CALL_ID), 0, header, self.data(),
+                            self.datalen())
                 return DONE
             return GO_ON
         if header.flags & RO_REVOKING or (header.flags & RO_FLAGS and not wants_readonly):
@@ -85,7 +90,7 @@ cdef class Delegation(Calls):
         if header.flags & RO_REVOKING or (header.flags & RO_FLAGS and not wants_readonly):
             return self.revoke(db, key, keylen, header, 0, p, n)
         if wants_readonly:
-            return self.delegate(db, key, keylen, header, load32(p + 24), load32(p + 28))
+            return self.delegate(db, key, keylen, header, load32(p + AT_SRCNODE), load32(p + AT_REQID))
         return GO_ON
 
     # -- sending copies -------------------------------------------------------------------------
@@ -122,8 +127,8 @@ cdef class Delegation(Calls):
                                 self.pnn)
         if q == NULL:
             return DONE
-        store32(q + 32, 0)
-        store32(q + 36, HEADER_BYTES + datalen)
+        store32(q + AT_REPLY_STATUS, 0)
+        store32(q + AT_REPLY_DATALEN, HEADER_BYTES + datalen)
         copy = header[0]
         copy.rsn -= 2
         copy.flags = (header.flags & ~<uint32_t>RO_FLAGS) | RO_HAVE_READONLY
@@ -266,18 +271,18 @@ cdef class Delegation(Calls):
         cdef char *p
         packet.resize(INTERNAL_DATA + keylen)
         p = <char *>packet.data()
-        store32(p + 12, self.generation)
-        store32(p + 16, OP_INTERNAL)
-        store32(p + 32, db_id)
-        store32(p + 36, good)
-        store32(p + 40, keylen)
+        store32(p + AT_GENERATION, self.generation)
+        store32(p + AT_OPERATION, OP_INTERNAL)
+        store32(p + AT_REVOKED_DB_ID, db_id)
+        store32(p + AT_REVOKED_GOOD, good)
+        store32(p + AT_REVOKED_KEYLEN, keylen)
         memcpy(p + INTERNAL_DATA, key, keylen)
         self.handle(0, p, packet.size(), False)
 
     cdef int revoked_packet(self, char *p, size_t n, cbool queued) noexcept nogil:
-        cdef Db *db = self.db(load32(p + 32))
-        cdef cbool good = load32(p + 36)
-        cdef uint32_t keylen = load32(p + 40)
+        cdef Db *db = self.db(load32(p + AT_REVOKED_DB_ID))
+        cdef cbool good = load32(p + AT_REVOKED_GOOD)
+        cdef uint32_t keylen = load32(p + AT_REVOKED_KEYLEN)
         cdef const char *key = p + INTERNAL_DATA
         cdef Header header
         cdef int verdict = DONE, found
@@ -321,7 +326,7 @@ cdef class Delegation(Calls):
         self.keybuf.assign(key, keylen)
         waited = &db.revoking[self.keybuf]
         for i in range(waited.size()):
-            if not load32(waited[0][i].bytes.data() + 32) & CALL_WANT_READONLY:
+            if not load32(waited[0][i].bytes.data() + AT_CALL_FLAGS) & CALL_WANT_READONLY:
                 return waited[0][i].client_id != 0
         return False
 
@@ -340,7 +345,7 @@ cdef class Delegation(Calls):
         waited.swap(dereference(it).second)
         db.revoking.erase(it)
         while not waited.empty():
-            reads = load32(waited.front().bytes.data() + 32) & CALL_WANT_READONLY
+            reads = load32(waited.front().bytes.data() + AT_CALL_FLAGS) & CALL_WANT_READONLY
             if good and not reads:
                 writers.emplace_back()
                 writers.back().client_id = waited.front().client_id

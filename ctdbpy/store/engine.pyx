@@ -38,6 +38,10 @@ from libc.string cimport memcpy, memset
 from ctdbpy.store.engine_types cimport (
     CONN_CLIENT, CONN_LINK_IN, CONN_LINK_OUT, Conn, Db, KeyWait, Traverse, Upcall, load32, store32, store64,
 )
+from ctdbpy.store.fields cimport (
+    AT_CONTROL_CLIENT_ID, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_CONTROL_PAD, AT_CONTROL_SRVID,
+    AT_KEEPALIVE_UPTIME, AT_KEEPALIVE_VERSION,
+)
 from ctdbpy.store.libtdb cimport TDB_DATA, tdb_chainlock_mark, tdb_chainlock_unmark
 from ctdbpy.store.port cimport RecordsPort
 
@@ -269,12 +273,12 @@ cdef class Engine(RecordsPort):
 
     cdef void fill_control(self, char *p, uint32_t opcode, uint64_t srvid, uint32_t client_id, uint32_t flags,
                            uint32_t datalen) noexcept nogil:
-        store32(p + 32, opcode)
-        store32(p + 36, 0)
-        store64(p + 40, srvid)
-        store32(p + 48, client_id)
-        store32(p + 52, flags)
-        store32(p + 56, datalen)
+        store32(p + AT_CONTROL_OPCODE, opcode)
+        store32(p + AT_CONTROL_PAD, 0)
+        store64(p + AT_CONTROL_SRVID, srvid)
+        store32(p + AT_CONTROL_CLIENT_ID, client_id)
+        store32(p + AT_CONTROL_FLAGS, flags)
+        store32(p + AT_CONTROL_DATALEN, datalen)
 
     def send_message(self, uint32_t destnode, uint64_t srvid, bytes data):
         """Send a message to a node or a broadcast address."""
@@ -284,8 +288,8 @@ cdef class Engine(RecordsPort):
         """Send a keepalive; version is (major << 16) | minor."""
         cdef char *p = self.packet_to_node(pnn, OP_KEEPALIVE, 40, 0, self.pnn)
         if p != NULL:
-            store32(p + 32, version)
-            store32(p + 36, uptime_s)
+            store32(p + AT_KEEPALIVE_VERSION, version)
+            store32(p + AT_KEEPALIVE_UPTIME, uptime_s)
             self.counters.keepalive_packets_sent += 1
 
     def packets_from(self, uint32_t pnn):

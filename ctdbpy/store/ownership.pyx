@@ -27,6 +27,12 @@ from ctdbpy.store.calls cimport (
 )
 from ctdbpy.store.delegation cimport GO_ON, OP_INTERNAL, Delegation
 from ctdbpy.store.engine_types cimport Conn, Db, Header, Pending, hop_bucket, load32, load64, store32, store64
+from ctdbpy.store.fields cimport (
+    AT_CALL_DATALEN, AT_CALL_DB_ID, AT_CALL_FLAGS, AT_CALL_HOPCOUNT, AT_CALL_ID, AT_CALL_KEYLEN, AT_DMASTER_DATALEN,
+    AT_DMASTER_DB_ID, AT_DMASTER_FORMER, AT_DMASTER_KEYLEN, AT_DMASTER_NEW, AT_DMASTER_RSN, AT_GENERATION,
+    AT_MESSAGE_DATALEN, AT_MESSAGE_SRVID, AT_OPERATION, AT_REPLY_DATALEN, AT_REPLY_DMASTER_DATALEN,
+    AT_REPLY_DMASTER_KEYLEN, AT_REPLY_STATUS, AT_REQID, AT_SRCNODE,
+)
 from ctdbpy.store.records cimport DB_STICKY
 from ctdbpy.store.storing cimport MIGRATED_WITH_DATA, RO_FLAGS, VACUUM_MIGRATED
 from ctdbpy.store.waiting cimport DONE, FAILED, HOLD, LOCKED
@@ -53,17 +59,17 @@ cdef class Ownership(Delegation):
     # -- dispatch --------------------------------------------------------------
 
     cdef void client_packet(self, Conn *conn, char *p, size_t n) noexcept nogil:
-        if load32(p + 16) != OP_REQ_CALL:
+        if load32(p + AT_OPERATION) != OP_REQ_CALL:
             Delegation.client_packet(self, conn, p, n)
-        elif n < CALL_DATA or load32(p + 48) == 0 or load32(p + 48) > n - CALL_DATA \
-                or load32(p + 52) > n - CALL_DATA - load32(p + 48):
+        elif n < CALL_DATA or load32(p + AT_CALL_KEYLEN) == 0 or load32(p + AT_CALL_KEYLEN) > n - CALL_DATA \
+                or load32(p + AT_CALL_DATALEN) > n - CALL_DATA - load32(p + AT_CALL_KEYLEN):
             self.end(conn, b"call shorter than its fields")
         elif self.may_wait(conn, n):
             self.counters.total_calls += 1
             self.handle(conn.id, p, n, False)
 
     cdef void node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
-        if load32(p + 16) > OP_REPLY_ERROR:
+        if load32(p + AT_OPERATION) > OP_REPLY_ERROR:
             if not self.far.empty():
                 self.note_commit(p, n)
             Delegation.node_packet(self, pnn, p, n)
@@ -77,18 +83,19 @@ cdef class Ownership(Delegation):
 
         The core would be too late for that: the lock may be the next packet of the same read.
         """
-        if n >= NOTICE_BYTES and load32(p + 16) == OP_MESSAGE and load64(p + 32) == SRVID_COMMITTED \
-                and load32(p + 40) == NOTICE_BYTES - MESSAGE_DATA:
+        if n >= NOTICE_BYTES and load32(p + AT_OPERATION) == OP_MESSAGE \
+                and load64(p + AT_MESSAGE_SRVID) == SRVID_COMMITTED \
+                and load32(p + AT_MESSAGE_DATALEN) == NOTICE_BYTES - MESSAGE_DATA:
             self.awaited[string(p + NOTICE_KEY, <size_t>(NOTICE_BYTES - NOTICE_KEY))] += 1
 
     cdef int handle(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
-        cdef uint32_t operation = load32(p + 16)
+        cdef uint32_t operation = load32(p + AT_OPERATION)
         if client_id != 0:
             return self.client_call(client_id, p, n, queued)
-        if load32(p + 12) != self.generation:
+        if load32(p + AT_GENERATION) != self.generation:
             self.counters.dropped += 1
             return DONE
-        if not self.shut.empty() and operation != OP_INTERNAL and self.shut.count(load32(p + 24)):
+        if not self.shut.empty() and operation != OP_INTERNAL and self.shut.count(load32(p + AT_SRCNODE)):
             self.counters.dropped += 1
             return DONE
         if operation == OP_REQ_CALL:
@@ -107,9 +114,9 @@ cdef class Ownership(Delegation):
 
     cdef int client_call(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
         """Handle a client's call: NULL brings the record to this node, FETCH returns its data."""
-        cdef uint32_t keylen = load32(p + 48)
+        cdef uint32_t keylen = load32(p + AT_CALL_KEYLEN)
         cdef const char *key = p + CALL_DATA
-        cdef Db *db = self.db(load32(p + 36))
+        cdef Db *db = self.db(load32(p + AT_CALL_DB_ID))
         cdef int verdict = LOCKED
         if db == NULL:
             return DONE
@@ -134,7 +141,7 @@ cdef class Ownership(Delegation):
             return FAILED
         if header.flags & RO_FLAGS:
             verdict = self.client_readonly(db, key, keylen, &header,
-                                           load32(p + 32) & CALL_WANT_READONLY and db.tracking != NULL,
+                                           load32(p + AT_CALL_FLAGS) & CALL_WANT_READONLY and db.tracking != NULL,
                                            client_id, p, n)
             if verdict != GO_ON:
                 return verdict
@@ -142,7 +149,8 @@ cdef class Ownership(Delegation):
             # Executing a call increases the rsn, as in upstream's daemon.
             if not self.store(db, key, keylen, &header, self.data(), self.datalen()):
                 return FAILED
-            self.answer(client_id, load32(p + 28), load32(p + 40), 0, &header, self.data(), self.datalen())
+            self.answer(client_id, load32(p + AT_REQID), load32(p + AT_CALL_ID), 0, &header, self.data(),
+                        self.datalen())
             return DONE
         if header.dmaster >= self.node_flags.size():
             self.complain(b"dmaster", db, header.dmaster)
@@ -151,22 +159,22 @@ cdef class Ownership(Delegation):
 
     cdef int node_call(self, char *p, size_t n, cbool queued) noexcept nogil:
         """Handle a node's call: give the record away, send a read-only copy, or forward the call."""
-        cdef uint32_t keylen, requester = load32(p + 24), reqid = load32(p + 28)
+        cdef uint32_t keylen, requester = load32(p + AT_SRCNODE), reqid = load32(p + AT_REQID)
         cdef const char *key = p + CALL_DATA
         cdef Db *db
         cdef int verdict = LOCKED
         cdef char *q
         if n < CALL_DATA:
             return DONE
-        keylen = load32(p + 48)
-        if keylen == 0 or keylen > n - CALL_DATA or load32(p + 52) > n - CALL_DATA - keylen:
+        keylen = load32(p + AT_CALL_KEYLEN)
+        if keylen == 0 or keylen > n - CALL_DATA or load32(p + AT_CALL_DATALEN) > n - CALL_DATA - keylen:
             return DONE
-        db = self.db(load32(p + 36))
+        db = self.db(load32(p + AT_CALL_DB_ID))
         if db == NULL:
             q = self.packet_to_node(requester, OP_REPLY_ERROR, 40, reqid, self.pnn)
             if q != NULL:
-                store32(q + 32, <uint32_t>-1)
-                store32(q + 36, 0)
+                store32(q + AT_REPLY_STATUS, <uint32_t>-1)
+                store32(q + AT_REPLY_DATALEN, 0)
             return DONE
         if self.not_serving(db):
             self.enqueue(&db.parked, 0, p, n)
@@ -183,7 +191,8 @@ cdef class Ownership(Delegation):
 
     cdef int serve_node(self, Db *db, const char *key, uint32_t keylen, char *p, size_t n) noexcept nogil:
         """Do the work of `node_call` while the chain is locked."""
-        cdef uint32_t hopcount = load32(p + 44), requester = load32(p + 24), reqid = load32(p + 28)
+        cdef uint32_t hopcount = load32(p + AT_CALL_HOPCOUNT), requester = load32(p + AT_SRCNODE)
+        cdef uint32_t reqid = load32(p + AT_REQID)
         cdef cbool wants_readonly
         cdef Header header
         cdef Pending *pending
@@ -204,8 +213,8 @@ cdef class Ownership(Delegation):
             self.hold_until_us = self.held_until(db, key, keylen)
             if self.hold_until_us > self.now_us:
                 return HOLD
-        wants_readonly = load32(p + 32) & CALL_WANT_READONLY and db.tracking != NULL \
-            and load32(p + 40) == CALL_FETCH_WITH_HEADER
+        wants_readonly = load32(p + AT_CALL_FLAGS) & CALL_WANT_READONLY and db.tracking != NULL \
+            and load32(p + AT_CALL_ID) == CALL_FETCH_WITH_HEADER
         if wants_readonly or header.flags & RO_FLAGS:
             verdict = self.node_readonly(db, key, keylen, &header, wants_readonly, p, n)
             if verdict != GO_ON:
@@ -221,11 +230,11 @@ cdef class Ownership(Delegation):
     cdef void redirect(self, Db *db, const char *key, uint32_t keylen, uint32_t dmaster, char *p,
                        size_t n) noexcept nogil:
         """Forward a call to the lmaster; if this node is the lmaster, to the dmaster."""
-        cdef uint32_t lmaster = self.lmaster(key, keylen), hopcount = load32(p + 44) + 1
+        cdef uint32_t lmaster = self.lmaster(key, keylen), hopcount = load32(p + AT_CALL_HOPCOUNT) + 1
         cdef uint32_t target = dmaster if lmaster == self.pnn else lmaster
         if target >= self.node_flags.size() or hopcount % HOPS_LOST == 0:
             self.complain(b"dmaster", db, target)
-        store32(p + 44, hopcount)
+        store32(p + AT_CALL_HOPCOUNT, hopcount)
         self.forward(target, p, n)
 
     # -- migration -------------------------------------------------------------------
@@ -267,16 +276,16 @@ cdef class Ownership(Delegation):
         cdef char *q = self.packet_to_node(destnode, operation, at + keylen + datalen + 4, reqid, self.pnn)
         if q == NULL:
             return False
-        store32(q + 32, db.db_id)
-        store32(q + 36, former + 1 if operation == OP_REPLY_DMASTER else 0)
-        store64(q + 40, header.rsn)
+        store32(q + AT_DMASTER_DB_ID, db.db_id)
+        store32(q + AT_DMASTER_FORMER, former + 1 if operation == OP_REPLY_DMASTER else 0)
+        store64(q + AT_DMASTER_RSN, header.rsn)
         if operation == OP_REQ_DMASTER:
-            store32(q + 48, dmaster)
-            store32(q + 52, keylen)
-            store32(q + 56, datalen)
+            store32(q + AT_DMASTER_NEW, dmaster)
+            store32(q + AT_DMASTER_KEYLEN, keylen)
+            store32(q + AT_DMASTER_DATALEN, datalen)
         else:
-            store32(q + 48, keylen)
-            store32(q + 52, datalen)
+            store32(q + AT_REPLY_DMASTER_KEYLEN, keylen)
+            store32(q + AT_REPLY_DMASTER_DATALEN, datalen)
         memcpy(q + at, key, keylen)
         if datalen > 0:
             memcpy(q + at + keylen, data, datalen)
@@ -285,7 +294,7 @@ cdef class Ownership(Delegation):
 
     cdef int dmaster_packet(self, char *p, size_t n, cbool queued) noexcept nogil:
         """Receive a migrating record: as its lmaster (REQ_DMASTER), or as its new dmaster (REPLY_DMASTER)."""
-        cdef uint32_t operation = load32(p + 16), reqid = load32(p + 28)
+        cdef uint32_t operation = load32(p + AT_OPERATION), reqid = load32(p + AT_REQID)
         cdef size_t at = REQ_DMASTER_DATA if operation == OP_REQ_DMASTER else REPLY_DMASTER_DATA
         cdef uint32_t keylen, datalen, flags = 0
         cdef const char *key = p + at
@@ -302,7 +311,7 @@ cdef class Ownership(Delegation):
         if n - at - keylen - datalen >= 4:
             # The read-only flags describe the sender's copy. They mean nothing for the new dmaster.
             flags = load32(data + datalen) & ~<uint32_t>RO_FLAGS
-        db = self.db(load32(p + 32))
+        db = self.db(load32(p + AT_DMASTER_DB_ID))
         if db == NULL:
             return DONE
         if self.not_serving(db):
@@ -313,10 +322,10 @@ cdef class Ownership(Delegation):
         self.answered = False
         if self.lock(db, key, keylen):
             if operation == OP_REQ_DMASTER:
-                verdict = self.serve_lmaster(db, key, keylen, data, datalen, load64(p + 40), flags, p)
+                verdict = self.serve_lmaster(db, key, keylen, data, datalen, load64(p + AT_DMASTER_RSN), flags, p)
             else:
-                verdict = self.become_dmaster(db, key, keylen, data, datalen, load64(p + 40), flags, reqid,
-                                              load32(p + 36) - 1)
+                verdict = self.become_dmaster(db, key, keylen, data, datalen, load64(p + AT_DMASTER_RSN), flags, reqid,
+                                              load32(p + AT_DMASTER_FORMER) - 1)
             self.unlock(db, key, keylen)
         if self.answered:
             self.finish_pending(reqid)
@@ -325,7 +334,8 @@ cdef class Ownership(Delegation):
     cdef int serve_lmaster(self, Db *db, const char *key, uint32_t keylen, const char *data, uint32_t datalen,
                            uint64_t rsn, uint32_t flags, char *p) noexcept nogil:
         """As the lmaster, store the new dmaster, then pass the record on to it. The chain is locked."""
-        cdef uint32_t sender = load32(p + 24), reqid = load32(p + 28), dmaster = load32(p + 48)
+        cdef uint32_t sender = load32(p + AT_SRCNODE), reqid = load32(p + AT_REQID)
+        cdef uint32_t dmaster = load32(p + AT_DMASTER_NEW)
         cdef Header header
         if self.lmaster(key, keylen) != self.pnn or dmaster >= self.node_flags.size():
             self.complain(b"dmaster", db, sender)
@@ -363,7 +373,7 @@ cdef class Ownership(Delegation):
         header.dmaster = self.pnn
         header.reserved = 0
         header.flags = flags
-        if pending != NULL and load32(pending.packet.data() + 32) & CALL_VACUUM:
+        if pending != NULL and load32(pending.packet.data() + AT_CALL_FLAGS) & CALL_VACUUM:
             header.flags |= VACUUM_MIGRATED
         if not self.store(db, key, keylen, &header, data, datalen):
             return FAILED

@@ -17,6 +17,10 @@ from libcpp cimport bool as cbool
 
 from ctdbpy.store.answers cimport Answers
 from ctdbpy.store.engine_types cimport CONN_CLIENT, Conn, Relay, load32, store32
+from ctdbpy.store.fields cimport (
+    AT_BODY, AT_CONTROL_CLIENT_ID, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_DESTNODE,
+    AT_REPLY_DATALEN, AT_REPLY_ERRORLEN, AT_REPLY_STATUS, AT_REQID,
+)
 
 cdef enum:
     OP_REQ_CONTROL = 7
@@ -39,7 +43,7 @@ cdef class Relays(Answers):
         self.relay_limit_us = 60 * 1000000
 
     cdef void client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
-        cdef uint32_t pnn = load32(p + 20)
+        cdef uint32_t pnn = load32(p + AT_DESTNODE)
         if pnn < self.node_flags.size() and pnn != self.pnn and self.relay(conn, pnn, p, n):
             return
         Answers.client_control(self, conn, p, n)
@@ -48,25 +52,26 @@ cdef class Relays(Answers):
         """Send a client's control to another node. False if the core has to do it, or to refuse it."""
         cdef Relay *relay
         cdef char *q
-        if n < CONTROL_DATA or load32(p + 32) != CHECK_PID_SRVID or load32(p + 56) > n - CONTROL_DATA \
-                or load32(p + 52) & CONTROL_NOREPLY or self.node_flags[pnn] & NODE_DISCONNECTED \
+        if n < CONTROL_DATA or load32(p + AT_CONTROL_OPCODE) != CHECK_PID_SRVID \
+                or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA \
+                or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY or self.node_flags[pnn] & NODE_DISCONNECTED \
                 or not self.reachable(pnn) or self.relays.size() >= RELAYS_MAX:
             return False
         self.last_relay = (self.last_relay + 1) | RELAYED
         q = self.packet_to_node(pnn, OP_REQ_CONTROL, n, self.last_relay, self.pnn)
         if q == NULL:
             return False
-        memcpy(q + 32, p + 32, n - 32)
-        store32(q + 48, conn.id)
+        memcpy(q + AT_BODY, p + AT_BODY, n - AT_BODY)
+        store32(q + AT_CONTROL_CLIENT_ID, conn.id)
         relay = &self.relays[self.last_relay]
         relay.pnn = pnn
         relay.client_id = conn.id
-        relay.reqid = load32(p + 28)
+        relay.reqid = load32(p + AT_REQID)
         relay.due_us = self.now_us + self.relay_limit_us
         return True
 
     cdef void node_reply(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
-        if load32(p + 28) & RELAYED:
+        if load32(p + AT_REQID) & RELAYED:
             self.relayed(pnn, p, n)
         else:
             Answers.node_reply(self, pnn, p, n)
@@ -75,8 +80,8 @@ cdef class Relays(Answers):
         """Give another node's answer to the client that has asked. It may come too late for that."""
         cdef Conn *conn
         cdef char *q
-        cdef uint32_t datalen = load32(p + 36), errorlen = load32(p + 40)
-        it = self.relays.find(load32(p + 28))
+        cdef uint32_t datalen = load32(p + AT_REPLY_DATALEN), errorlen = load32(p + AT_REPLY_ERRORLEN)
+        it = self.relays.find(load32(p + AT_REQID))
         if it == self.relays.end() or dereference(it).second.pnn != pnn:
             return
         if <uint64_t>datalen + errorlen > n - REPLY_CONTROL_DATA:
@@ -84,7 +89,7 @@ cdef class Relays(Answers):
         else:
             conn = self.client(dereference(it).second.client_id)
             if conn != NULL:
-                q = self.reply_to(conn, dereference(it).second.reqid, load32(p + 32), datalen, errorlen)
+                q = self.reply_to(conn, dereference(it).second.reqid, load32(p + AT_REPLY_STATUS), datalen, errorlen)
                 if q != NULL:
                     memcpy(q, p + REPLY_CONTROL_DATA, datalen + errorlen)
         self.relays.erase(it)

@@ -19,6 +19,10 @@ from ctdbpy.store.connections cimport (
     UPCALL_TRAVERSE_END, Connections,
 )
 from ctdbpy.store.engine_types cimport CONN_CLIENT, Conn, Traverse, load32, load64, store32, store64
+from ctdbpy.store.fields cimport (
+    AT_BODY, AT_CONTROL_DATALEN, AT_CONTROL_OPCODE, AT_DESTNODE, AT_MESSAGE_DATALEN, AT_MESSAGE_SRVID, AT_OPERATION,
+    AT_REQID, AT_SRCNODE, AT_TUNNEL_DATALEN, AT_TUNNEL_ID,
+)
 
 cdef enum:
     OP_MESSAGE = 5
@@ -49,7 +53,7 @@ cdef class Routing(Connections):
     """Messages, tunnels and traverse data between clients and nodes."""
 
     cdef void client_packet(self, Conn *conn, char *p, size_t n) noexcept nogil:
-        cdef uint32_t operation = load32(p + 16)
+        cdef uint32_t operation = load32(p + AT_OPERATION)
         if operation == OP_MESSAGE:
             self.client_message(conn, p, n)
         elif operation == OP_REQ_CONTROL:
@@ -60,7 +64,7 @@ cdef class Routing(Connections):
             self.end(conn, b"packet of a kind that clients do not send")
 
     cdef void node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
-        cdef uint32_t operation = load32(p + 16)
+        cdef uint32_t operation = load32(p + AT_OPERATION)
         if operation == OP_MESSAGE:
             self.node_message(p, n)
         elif operation == OP_REQ_CONTROL:
@@ -112,8 +116,8 @@ cdef class Routing(Connections):
             p = self.packet_to(self.slots[slots[0][i]], OP_MESSAGE, MESSAGE_DATA + n, 0, self.pnn, srcnode)
             if p == NULL:
                 continue
-            store64(p + 32, srvid)
-            store32(p + 40, n)
+            store64(p + AT_MESSAGE_SRVID, srvid)
+            store32(p + AT_MESSAGE_DATALEN, n)
             memcpy(p + MESSAGE_DATA, data, n)
 
     cdef void deliver(self, uint64_t srvid, uint32_t srcnode, const char *data, uint32_t n) noexcept nogil:
@@ -145,8 +149,8 @@ cdef class Routing(Connections):
             p = self.packet_to_node(pnns[i], OP_MESSAGE, MESSAGE_DATA + n, 0, srcnode)
             if p == NULL:
                 continue
-            store64(p + 32, srvid)
-            store32(p + 40, n)
+            store64(p + AT_MESSAGE_SRVID, srvid)
+            store32(p + AT_MESSAGE_DATALEN, n)
             memcpy(p + MESSAGE_DATA, data, n)
 
     cdef void client_message(self, Conn *conn, char *p, size_t n) noexcept nogil:
@@ -154,19 +158,19 @@ cdef class Routing(Connections):
         if n < MESSAGE_DATA:
             self.end(conn, b"message shorter than its fields")
             return
-        length = load32(p + 40)
+        length = load32(p + AT_MESSAGE_DATALEN)
         if length > n - MESSAGE_DATA:
             self.end(conn, b"message whose data is longer than its packet")
             return
-        self.message(load32(p + 20), load64(p + 32), self.pnn, p + MESSAGE_DATA, length)
+        self.message(load32(p + AT_DESTNODE), load64(p + AT_MESSAGE_SRVID), self.pnn, p + MESSAGE_DATA, length)
 
     cdef void node_message(self, char *p, size_t n) noexcept nogil:
         cdef uint32_t length
         if n < MESSAGE_DATA:
             return
-        length = load32(p + 40)
+        length = load32(p + AT_MESSAGE_DATALEN)
         if length <= n - MESSAGE_DATA:
-            self.deliver(load64(p + 32), load32(p + 24), p + MESSAGE_DATA, length)
+            self.deliver(load64(p + AT_MESSAGE_SRVID), load32(p + AT_SRCNODE), p + MESSAGE_DATA, length)
 
     cdef cbool listen(self, Conn *conn, uint64_t srvid) noexcept nogil:
         """Register a client for srvid; repeated registrations count.
@@ -209,17 +213,17 @@ cdef class Routing(Connections):
         cdef uint64_t tunnel_id
         cdef vector[uint32_t] pnns
         cdef size_t i
-        if n < TUNNEL_DATA or load32(p + 44) > n - TUNNEL_DATA:
+        if n < TUNNEL_DATA or load32(p + AT_TUNNEL_DATALEN) > n - TUNNEL_DATA:
             self.end(conn, b"tunnel packet shorter than its fields")
             return
-        tunnel_id = load64(p + 32)
+        tunnel_id = load64(p + AT_TUNNEL_ID)
         it = self.tunnel_slots.find(tunnel_id)
         if it == self.tunnel_slots.end() or self.tunnel_slots[tunnel_id] != conn.slot:
             return
-        destnode = load32(p + 20)
+        destnode = load32(p + AT_DESTNODE)
         if destnode == CURRENT_NODE:
             destnode = self.pnn
-        store32(p + 24, self.pnn)
+        store32(p + AT_SRCNODE, self.pnn)
         if not self.expand(destnode, &pnns):
             pnns.push_back(destnode)
         for i in range(pnns.size()):
@@ -228,33 +232,33 @@ cdef class Routing(Connections):
     cdef void node_tunnel(self, char *p, size_t n) noexcept nogil:
         cdef uint64_t tunnel_id
         cdef char *q
-        if n < TUNNEL_DATA or load32(p + 44) > n - TUNNEL_DATA:
+        if n < TUNNEL_DATA or load32(p + AT_TUNNEL_DATALEN) > n - TUNNEL_DATA:
             return
-        tunnel_id = load64(p + 32)
+        tunnel_id = load64(p + AT_TUNNEL_ID)
         it = self.tunnel_slots.find(tunnel_id)
         if it == self.tunnel_slots.end():
             return
-        q = self.packet_to(self.slots[self.tunnel_slots[tunnel_id]], OP_TUNNEL, n, load32(p + 28), self.pnn,
-                           load32(p + 24))
+        q = self.packet_to(self.slots[self.tunnel_slots[tunnel_id]], OP_TUNNEL, n, load32(p + AT_REQID), self.pnn,
+                           load32(p + AT_SRCNODE))
         if q != NULL:
-            memcpy(q + 32, p + 32, n - 32)
+            memcpy(q + AT_BODY, p + AT_BODY, n - AT_BODY)
 
     # -- controls and traverses -----------------------------------------------------
 
     cdef void client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
-        if n < CONTROL_DATA or load32(p + 56) > n - CONTROL_DATA:
+        if n < CONTROL_DATA or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA:
             self.end(conn, b"control shorter than its fields")
             return
         self.upcall(UPCALL_CLIENT_CONTROL, conn.id, 0, p, n)
 
     cdef void node_control(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
         cdef uint32_t length, traverse_id
-        if n < CONTROL_DATA or load32(p + 56) > n - CONTROL_DATA:
+        if n < CONTROL_DATA or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA:
             return
-        if load32(p + 32) != CONTROL_TRAVERSE_DATA:
+        if load32(p + AT_CONTROL_OPCODE) != CONTROL_TRAVERSE_DATA:
             self.upcall(UPCALL_NODE_CONTROL, pnn, 0, p, n)
             return
-        length = load32(p + 56)
+        length = load32(p + AT_CONTROL_DATALEN)
         if length < RECORD_DATA:
             return
         traverse_id = load32(p + CONTROL_DATA + 4)
@@ -288,8 +292,8 @@ cdef class Routing(Connections):
         p = self.packet_to(conn, OP_MESSAGE, MESSAGE_DATA + length, 0, self.pnn, self.pnn)
         if p == NULL:
             return True
-        store64(p + 32, traverse.srvid)
-        store32(p + 40, length)
+        store64(p + AT_MESSAGE_SRVID, traverse.srvid)
+        store32(p + AT_MESSAGE_DATALEN, length)
         memcpy(p + MESSAGE_DATA, record, length)
         store32(p + MESSAGE_DATA + 4, traverse.reqid)
         return True
