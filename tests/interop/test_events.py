@@ -166,11 +166,12 @@ def _masked(transcript: str) -> str:
     return re.sub(r"(?<=(?:OK   |ERROR)      )\d+\.\d{3} ", "<duration> ", masked(transcript))
 
 
-@pytest.mark.timeout(450)
+@pytest.mark.timeout(200)
 def test_a_node_is_healthy_only_if_its_scripts_succeed(event_pair: Pair) -> None:
-    """On a busy machine, Debian's daemon may need a minute until it runs the event again."""
+    """Only `monitor` fails: Debian's daemon bans a node whose other events fail again and again."""
+    script = '[ "$1" != monitor ] || [ ! -e /tmp/sick ] || { echo "no answer"; exit 1; }'
     for stand in (event_pair.ours, event_pair.debian):
-        stand.converse([_script("50.service", '[ ! -e /tmp/sick ] || { echo "no answer"; exit 1; }')])
+        stand.converse([_script("50.service", script)])
         # Our runner starts a new script with the next monitor event.
         stand.converse([_MONITOR])
         cluster = stand.cluster
@@ -179,11 +180,11 @@ def test_a_node_is_healthy_only_if_its_scripts_succeed(event_pair: Pair) -> None
             return cluster.tool("n0", "nodestatus", check=False).returncode
 
         stand.converse(["ctdb setvar MonitorInterval 1", "touch /tmp/sick"])
-        wait_until(f"the node with {cluster.flavour} is unhealthy", lambda: status() == 2, timeout_s=100)
+        wait_until(f"the node with {cluster.flavour} is unhealthy", lambda: status() == 2, timeout_s=40)
         told = cluster.tool("n0", "scriptstatus", check=False).stdout
         assert re.match(r"50\.service +ERROR +\d+\.\d{3} .*\n  OUTPUT: no answer\n", told)
         stand.converse(["rm /tmp/sick"])
-        wait_until(f"the node with {cluster.flavour} is healthy", lambda: status() == 0, timeout_s=100)
+        wait_until(f"the node with {cluster.flavour} is healthy", lambda: status() == 0, timeout_s=40)
         stand.converse([f"rm {_LEGACY}/50.service.script", "ctdb setvar MonitorInterval 15"])
 
 
