@@ -159,11 +159,13 @@ def call(channel: grpc.Channel, service: str, method: Any) -> str:
     return ""
 
 
-def health(lab: Lab, host: str) -> int:
+def health(lab, host):
     request = new_message("grpc.health.v1.HealthCheckRequest", service="ctdbpy.api.v1.Cluster")
     with grpc.insecure_channel(unix(lab, host)) as channel:
-        answer = channel.unary_unary("/grpc.health.v1.Health/Check")(request.SerializeToString(), timeout=30)
-    return message_class("grpc.health.v1.HealthCheckResponse").FromString(answer).status
+        check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
+        answer: Any = new_message("grpc.health.v1.HealthCheckResponse")
+        answer.ParseFromString(check(request.SerializeToString(), timeout=30))
+    return answer.status
 
 
 def test_a_client_finds_and_calls_every_method_by_reflection(cluster: Cluster) -> None:

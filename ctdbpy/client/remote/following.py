@@ -10,7 +10,7 @@ import itertools
 import os
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
@@ -77,7 +77,7 @@ class Follower:
         """End the iteration. Any thread may call this."""
         self._closed.set()
 
-    def __iter__(self) -> Iterator[Notice]:
+    def __iter__(self) -> Generator[Notice, None, None]:
         for host in itertools.cycle(self._hosts):
             try:
                 with self._connect(host) as channel:

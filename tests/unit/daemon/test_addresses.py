@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+from types import SimpleNamespace
 
 import pytest
 
@@ -84,8 +85,8 @@ def test_orders_without_a_helper_go_to_the_next_one(
 ) -> None:
     ours, theirs = socket.socketpair()
 
-    def start_helper(*_arguments: object, **_options: object) -> tuple[None, socket.socket]:
-        return None, ours
+    def start_helper(*_arguments: object, **_options: object) -> tuple[object, socket.socket]:
+        return SimpleNamespace(pid=0, kill=pytest.fail), ours
 
     monkeypatch.setattr("ctdbpy.daemon.helper_process.start_helper", start_helper)
     wake = Connection(SockAddr("10.0.0.9", 1234), SockAddr("10.0.0.1", 445))
