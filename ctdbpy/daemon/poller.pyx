@@ -17,6 +17,7 @@ from libcpp cimport bool as cbool
 from libcpp.string cimport string
 from libcpp.vector cimport vector
 
+from ctdbpy.daemon.batching cimport Batching
 from ctdbpy.errors import HostError
 from ctdbpy.net.kernel cimport (
     CLOCK_BOOTTIME, EPOLL_CLOEXEC, EPOLL_CTL_ADD, EPOLL_CTL_DEL, EPOLL_CTL_MOD, EPOLLERR, EPOLLET, EPOLLHUP,
@@ -83,6 +84,7 @@ cdef class Poller:
     """Descriptors of clients and links, and the loop that serves them."""
 
     cdef Engine engine
+    cdef Batching batching
     cdef int epfd
     cdef int inner_fd
     cdef int timer_fd
@@ -118,6 +120,7 @@ cdef class Poller:
 
     def __init__(self, Engine engine):
         self.engine = engine
+        self.batching = Batching()
         self.inner_fd = -1
         self.timer_fd = -1
         self.peeked = NULL
@@ -267,6 +270,7 @@ cdef class Poller:
         cdef int64_t timeout_us = -1 if timeout_s < 0 else <int64_t>(timeout_s * 1e6)
         with nogil:
             self.serve(timeout_us)
+            self.batching.apply(False)
         return self.inner_ready, not self.engine.upcalls.empty()
 
     # -- without the GIL -----------------------------------------------------------
@@ -355,7 +359,9 @@ cdef class Poller:
         cdef timespec ts
         cdef uint64_t start_us = self.engine.now_us
         cdef int n
-        if self.spin_us and timeout_us != 0 and start_us < self.last_traffic_us + SPIN_IDLE_US:
+        # While events come in batches, a spin would only split them up.
+        cdef cbool spins = self.spin_us and (self.lonely_turns == LONELY_TURNS or not self.batching.is_set)
+        if spins and timeout_us != 0 and start_us < self.last_traffic_us + SPIN_IDLE_US:
             if self.spin_rest > 0:
                 self.spin_rest -= 1
             else:
@@ -366,6 +372,8 @@ cdef class Poller:
                     timeout_us += <int64_t>start_us
                     start_us = clock_us()
                     timeout_us = max(timeout_us - <int64_t>start_us, 0)
+        if timeout_us != 0:
+            self.batching.apply(self.batching.is_wanted)
         if timeout_us < 0 or (timeout_us >= TIMER_FROM_US and self.ring_at(start_us + <uint64_t>timeout_us)):
             n = epoll_wait(self.epfd, self.events, EVENTS_A_TURN, -1)
         elif timeout_us == 0:
@@ -420,6 +428,7 @@ cdef class Poller:
         cdef int i
         cdef Conn *conn
         cdef uint32_t mask
+        self.batching.count(max(n, 0), self.engine.now_us)
         if n > 1:
             self.lonely_turns = 0
         elif n == 1 and self.lonely_turns < LONELY_TURNS:

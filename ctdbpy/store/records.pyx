@@ -9,6 +9,7 @@ record that was read in between is still what is stored.
 Source: docs/reference 5.4 and 7.3.
 """
 
+from cython.operator cimport dereference
 from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
 from libcpp.string cimport string
@@ -62,7 +63,7 @@ cdef class RecordStore(Routing):
         it = self.dbs.find(db_id)
         if it == self.dbs.end():
             return NULL
-        return self.dbs[db_id]
+        return dereference(it).second
 
     cdef uint32_t lmaster(self, const char *key, uint32_t keylen) noexcept nogil:
         """The lmaster of a key: the node that knows its dmaster.

@@ -38,6 +38,9 @@ _LOOK_S: Final = 0.05
 _RETRY_S: Final = 0.5
 #: How many records of a database other nodes may ask this one to fetch. They ask again for the rest.
 FETCHES_MAX: Final = 100_000
+# Plain numbers, because testing an IntFlag costs more than reading the record.
+_READ_ONLY: Final = int(RecordFlag.RO_FLAGS)
+_HAS_COPIES: Final = int(RecordFlag.MIGRATED_WITH_DATA)
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,9 +280,9 @@ class Vacuum:
                 break
             if lmaster != state.pnn:
                 todo.elsewhere.setdefault(lmaster, []).append(RecData(state.pnn, key, stored))
-            elif RecordFlag.RO_FLAGS & flags:
+            elif flags & _READ_ONLY:
                 continue
-            elif RecordFlag.MIGRATED_WITH_DATA & flags:
+            elif flags & _HAS_COPIES:
                 todo.try_delete.append(RecData(0, key, stored))
             else:
                 todo.delete_now.append(RecData(0, key, stored))
@@ -306,10 +309,10 @@ class Vacuum:
     def _gives_up(self, database: Database, record: RecData, lmaster: int) -> bool:
         if lmaster == self._state.pnn or len(record.data) < RecordHeader.SIZE:
             return False
-        header = record.header
-        if header.flags & RecordFlag.RO_FLAGS:
+        rsn, _dmaster, _reserved, flags = HEADER.unpack_from(record.data)
+        if flags & _READ_ONLY:
             return False
-        is_deleted = self._state.records.try_delete(database.db_id, record.key, header.rsn)
+        is_deleted = self._state.records.try_delete(database.db_id, record.key, rsn)
         if is_deleted:
             self._thinned.add(database.db_id)
         return is_deleted

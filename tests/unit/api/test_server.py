@@ -437,6 +437,7 @@ def test_streams_of_changes_need_credentials_and_are_forgotten_when_they_end(api
     request = new_message("ChangesFollowRequest", path="/srv").SerializeToString()
     with grpc.insecure_channel(api.unix) as channel:
         for _ in range(STREAMS_MAX + 10):
-            stream = channel.unary_stream("/ctdbpy.api.v1.Changes/Follow")(request, timeout=LIMIT_S)
-            assert message_class("Notice").FromString(next(stream)).has_gap
+            stream: Any = channel.unary_stream("/ctdbpy.api.v1.Changes/Follow")(request, timeout=LIMIT_S)
+            notice: Any = message_class("Notice").FromString(next(stream))
+            assert notice.has_gap
             stream.cancel()

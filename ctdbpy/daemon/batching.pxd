@@ -1,0 +1,17 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+from libc.stdint cimport uint64_t
+from libcpp cimport bool as cbool
+
+cdef class Batching:
+    cdef readonly cbool is_wanted
+    cdef cbool is_set
+    # The thread's own scheduling policy; -1 if it has no precedence that it could give up.
+    cdef int policy
+    cdef uint64_t window_us, events
+    # Events a second when batching began.
+    cdef uint64_t rate_before
+    cdef uint64_t rests_until_us, rest_us
+
+    cdef void count(self, int events, uint64_t now_us) noexcept nogil
+    cdef void apply(self, cbool batches) noexcept nogil

@@ -1,0 +1,6 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+class Batching:
+    @property
+    def is_wanted(self) -> bool: ...
+    def note(self, events: int, now_us: int) -> None: ...

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+# distutils: language = c++
+# cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
+"""In dense traffic, the daemon lets the running program finish its turn, and then finds many packets at once.
+
+A daemon with a negative nice value takes the processor from a client for each packet that the client sends.
+Under SCHED_BATCH it keeps its share of the processor, but waking up no longer interrupts anybody. Beside a
+program that never sleeps, each packet would then wait for milliseconds. So batching ends, and rests for a
+while, as soon as the traffic drops.
+"""
+
+import os
+
+from libc.stdint cimport uint64_t
+from libcpp cimport bool as cbool
+
+cdef extern from "<sched.h>" nogil:
+    enum: SCHED_BATCH, SCHED_RESET_ON_FORK
+    struct sched_param:
+        int sched_priority
+    int sched_setscheduler(int pid, int policy, const sched_param *param)
+
+cdef enum:
+    WINDOW_US = 20000
+    # Traffic is dense from this many events a second.
+    DENSE = 1000
+    # Each drop of the traffic doubles the rest up to this length. Each good window halves it.
+    REST_MAX_US = 2000000
+
+
+cdef class Batching:
+    """Decides by the rate of events whether the calling thread should sleep under SCHED_BATCH."""
+
+    def __init__(self):
+        policy = os.sched_getscheduler(0)
+        is_ordinary = policy & ~SCHED_RESET_ON_FORK == os.SCHED_OTHER
+        self.policy = policy if is_ordinary and os.getpriority(os.PRIO_PROCESS, 0) < 0 else -1
+
+    def note(self, int events, uint64_t now_us):
+        """`count`, for callers in Python."""
+        self.count(events, now_us)
+
+    cdef void count(self, int events, uint64_t now_us) noexcept nogil:
+        """Count the events of one turn of the loop. At the end of a window, set `is_wanted`."""
+        cdef uint64_t rate
+        self.events += events
+        if now_us - self.window_us < WINDOW_US:
+            return
+        rate = self.events * 1000000 // (now_us - self.window_us)
+        self.window_us, self.events = now_us, 0
+        if not self.is_wanted:
+            self.is_wanted = rate >= DENSE and now_us >= self.rests_until_us
+            self.rate_before = rate
+        elif 2 * rate >= self.rate_before:
+            self.rest_us //= 2
+        else:
+            self.is_wanted = False
+            self.rest_us = min(2 * self.rest_us + WINDOW_US, <uint64_t>REST_MAX_US)
+            self.rests_until_us = now_us + self.rest_us
+
+    cdef void apply(self, cbool batches) noexcept nogil:
+        """Set the policy. Switch it off before starting a child, which would inherit it."""
+        cdef sched_param none
+        if batches == self.is_set or self.policy < 0:
+            return
+        none.sched_priority = 0
+        if sched_setscheduler(0, self.policy | SCHED_BATCH if batches else self.policy, &none) == 0:
+            self.is_set = batches
+        else:
+            self.policy = -1
