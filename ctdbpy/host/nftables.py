@@ -6,11 +6,13 @@ Source: libnftables(3).
 
 from __future__ import annotations
 
+import socket
 from typing import Any, Final
 
 from ctdbpy.errors import HostError
 
 _LIBRARY: Final = "libnftables.so.1"
+_NETLINK_NETFILTER: Final = 12
 
 
 class Nftables:
@@ -24,6 +26,11 @@ class Nftables:
             library = ctypes.CDLL(_LIBRARY)
         except OSError as error:
             raise HostError(f"cannot load '{_LIBRARY}' (package libnftables1): {error}") from None
+        try:
+            # The library ends the whole process if it cannot have this socket.
+            socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER).close()
+        except OSError as error:
+            raise HostError(f"cannot use nftables: {error.strerror} (kernel module nfnetlink)") from None
         library.nft_ctx_new.restype = ctypes.c_void_p
         library.nft_ctx_get_error_buffer.restype = ctypes.c_char_p
         self._library: Any = library
