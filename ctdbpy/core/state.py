@@ -308,7 +308,7 @@ class State:
         those leases first, if the node could be in the map (capability LMASTER). Only with the quorum
         `majority` do addresses depend on the leases of all members.
         """
-        return self.quorum is Quorum.MAJORITY and bool(self.capabilities & Capability.LMASTER)
+        return self.quorum is Quorum.MAJORITY and Capability.LMASTER in self.capabilities
 
     @property
     def has_majority(self) -> bool:
@@ -329,7 +329,7 @@ class State:
         needs_lease = self.agreement.needs_majority or (self.quorum is Quorum.LOCK and self.is_led)
         if needs_lease and not self.lease.is_held:
             return False
-        return not self.is_inactive and bool(self.capabilities & Capability.RECMASTER)
+        return not self.is_inactive and Capability.RECMASTER in self.capabilities
 
     # -- all nodes ------------------------------------------------------------------------
 

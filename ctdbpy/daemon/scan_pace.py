@@ -9,10 +9,10 @@ from typing import Final
 FREE_PARTS: Final = 8
 #: From this many calls a second on, clients are likely to be short of processor time.
 BUSY_CALLS_PER_S: Final = 3000
-#: About thirty times what the nodes need for one part.
-REST_S: Final = 0.015
+#: About sixty times what the nodes need for one part.
+REST_S: Final = 0.028
 #: A traverse rests only during this share of TraverseTimeout, because a late one ends with records missing.
-SHARE_OF_TIMEOUT: Final = 0.4
+SHARE_OF_TIMEOUT: Final = 0.6
 
 
 class ScanPace:

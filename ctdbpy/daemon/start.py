@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import logging
 import os
 import platform
@@ -214,6 +215,8 @@ def _run(
     records.set_spin = poller.set_spin
     stack.callback(poller.close)
     selector = EngineSelector(poller)
+    # Modules stay for ever. Without this, every full collection would stop the loop to search them.
+    gc.freeze()
     try:
         with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
             ended = runner.run(start.serve(records, poller, selector, sockets))

@@ -31,9 +31,11 @@ _T = TypeVar("_T")
 
 #: Records handled between two pauses: about a millisecond of work.
 STEP: Final = 200
-_PAUSE_S: Final = 0.002
+_PAUSE_S: Final = 0.005
 #: How often to check whether a requested record has arrived.
 _LOOK_S: Final = 0.05
+#: How often at most, in one run. A record that is in use again may stay away, and other databases wait.
+_LOOKS_MAX: Final = 40
 #: How long to wait while another vacuum run is under way.
 _RETRY_S: Final = 0.5
 #: How many records of a database other nodes may ask this one to fetch. They ask again for the rest.
@@ -184,10 +186,12 @@ class Vacuum:
                     self._state.records.vacuum_fetch(database.db_id, key)
                     expected.append(key)
             await self._runner.sleep(_PAUSE_S)
-        # Wait for the records last, so that this delays no deletion. When the run ends, they have arrived.
-        while expected:
+        # Wait for the records last, so that this delays no deletion.
+        looks = 0
+        while expected and looks < _LOOKS_MAX:
             for _ in range(min(len(expected), STEP)):
                 if self._is_elsewhere(database, expected[0]):
+                    looks += 1
                     await self._runner.sleep(_LOOK_S)
                     break
                 expected.popleft()

@@ -241,7 +241,7 @@ def test_records_are_fetched_for_the_lmaster_by_its_next_run() -> None:
     assert harness.replies(harness.advance(1), reqid)[0].status == 0
 
 
-def test_a_record_that_cannot_be_fetched_delays_no_deletion() -> None:
+def test_a_record_that_cannot_be_fetched_delays_no_deletion_and_no_later_run() -> None:
     harness, db_id = with_node()
     empty(harness, db_id, b"stuck", queued=False, dmaster=1)
     harness.ask(Control.VACUUM_FETCH, RecBuffer(db_id, (RecData.of(b"stuck", RecordHeader()),)).pack())
@@ -249,8 +249,7 @@ def test_a_record_that_cannot_be_fetched_delays_no_deletion() -> None:
     empty(harness, db_id, key)
     reqid, _effects = start(harness, db_id)
     assert key not in harness.records.databases[db_id].records
-    effects = harness.advance(harness.node.state.tunables.vacuum_max_run_time + 1)
-    assert harness.replies(effects, reqid)[0].status == -1
+    assert harness.replies(harness.advance(3), reqid)[0].status == 0
 
 
 def test_the_list_of_records_to_fetch_has_a_limit() -> None:

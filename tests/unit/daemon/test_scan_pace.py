@@ -19,4 +19,4 @@ def test_a_traverse_of_a_quiet_node_never_rests() -> None:
 
 
 def test_a_traverse_of_a_busy_node_rests_neither_at_first_nor_near_its_time_limit() -> None:
-    assert rests(50_000) == list(range(FREE_PARTS + 1, 80))
+    assert rests(50_000) == list(range(FREE_PARTS + 1, 120))
