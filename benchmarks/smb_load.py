@@ -60,7 +60,7 @@ class Client:
         if self.handle:
             self._awaited, self._watching = self.connection.send(smb.close(self.handle)), -1
             self.handle = b""
-            while not any(answer.message_id == self._awaited for answer in self.connection.receive()):
+            while self._awaited not in [answer.message_id for answer in self.connection.receive()]:
                 pass
 
     def begin(self, kind: Callable[[Client], Work]) -> None:

@@ -141,9 +141,12 @@ class Connection:
 
         Raises LabError if its status is not as wanted.
         """
-        self.send(request)
+        message_id = self.send(request)
         while True:
-            for answer in self.receive():
+            for answer in list(self.receive()):
+                if answer.message_id != message_id:
+                    # The end of a watch may follow the answer to the close that ended it.
+                    continue
                 if answer.status != wanted:
                     raise LabError(f"the SMB server refused {request[0].name}: status {answer.status:#x}")
                 return answer
