@@ -34,6 +34,10 @@ from ctdbpy.store.connections cimport UPCALL_LEASE_LOST
 from ctdbpy.store.engine cimport Engine
 from ctdbpy.store.engine_types cimport CONN_CLIENT, CONN_FREE, CONN_LINK_IN, CONN_LINK_OUT, Conn
 
+cdef extern from "<netinet/tcp.h>" nogil:
+    int SOL_TCP, TCP_QUICKACK
+    int setsockopt(int fd, int level, int name, const void *value, uint32_t length)
+
 # Upcalls of the poller itself, about a client or link that reads too slowly.
 BEHIND = 100    # client_id: more than BEHIND_BYTES wait to be sent to it
 DRAINED = 101   # client_id, 0 for a link: most of that has been sent, or the connection is gone
@@ -58,6 +62,9 @@ cdef enum:
     # Taking every other packet makes the kernel acknowledge it first: 13 % of the daemons' time in a ring
     # (docs/decisions/012).
     LONELY_TURNS = 8
+    # A link carries data one way, so the kernel acknowledges each small packet by one of its own. Without
+    # TCP_QUICKACK it is every other one. The kernel forgets that in each pause: say it again every so many turns.
+    SLOW_ACK_TURNS = 17
     # After this long without traffic, spinning would only waste processor time.
     SPIN_IDLE_US = 20000
     # If sched_yield takes longer than this, another program needs the processor.
@@ -465,6 +472,9 @@ cdef class Poller:
         cdef cbool peeks = self.lonely_turns == LONELY_TURNS and conn.kind == CONN_LINK_IN
         cdef Tls *tls = self.tls_of(conn)
         cdef char *room
+        cdef int off = 0
+        if conn.kind == CONN_LINK_IN and self.progress % SLOW_ACK_TURNS == 0:
+            setsockopt(conn.fd, SOL_TCP, TCP_QUICKACK, &off, sizeof(off))
         for i in range(READS_A_TURN):
             room = conn.inbound.reserve(READ_BYTES) if tls == NULL else self.sealed
             if room == NULL:
