@@ -12,6 +12,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp, memcpy, memmove
+from posix.unistd cimport usleep
 
 from ctdbpy.store.libtdb cimport (
     TDB_DATA,
@@ -39,6 +40,9 @@ cdef enum:
     HEADER_SIZE = 24
     REC_DATA_SIZE = 16
     REC_BUFFER_SIZE = 8
+    # No client waits for a vacuum scan. After so many records it rests, about ten times as long as they took.
+    SCAN_RECORDS = 5000
+    SCAN_REST_US = 10000
 
 cdef enum WalkKind:
     TRAVERSE
@@ -141,6 +145,7 @@ cdef class Walk:
     cdef Tdb tdb
     cdef Filter filter
     cdef uint32_t chain
+    cdef uint64_t scanned
     cdef bint done
     cdef list ready
     cdef bytes starts
@@ -214,6 +219,10 @@ cdef class Walk:
                 if status < 0 or f.out_of_memory:
                     break
                 self.chain += 1
+                self.scanned += status
+                if f.kind == VACUUM_SCAN and self.scanned >= SCAN_RECORDS:
+                    self.scanned = 0
+                    usleep(SCAN_REST_US)
         if f.out_of_memory:
             raise MemoryError
         if status < 0:
