@@ -109,6 +109,8 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             engine.reply_node(pnn, reqid, status, data, _sendable(error))
         case effects.SendControl(pnn, reqid, opcode, srvid, client_id, flags, data):
             engine.send_control(pnn, reqid, opcode, srvid, client_id, flags, data)
+        case effects.StartJob():
+            host.start_job(effect)
         case effects.SendMessage(destnode, srvid, data):
             engine.send_message(destnode, srvid, data)
         case effects.SendKeepalive(pnn, uptime_s):
@@ -127,8 +129,6 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             host.connect(pnn, address)
         case effects.Disconnect():
             host.disconnect(effect)
-        case effects.StartJob():
-            host.start_job(effect)
         case effects.StopJob(job_id):
             host.stop_job(job_id)
         case effects.HoldJob(job_id, held):

@@ -77,6 +77,7 @@ from ctdbpy.core.messaging import notify
 from ctdbpy.core.ports import Records
 from ctdbpy.core.records.revokes import revoke
 from ctdbpy.core.requests import Reply, Request, refuse
+from ctdbpy.core.routine import SETTLE_WITHIN_S, is_routine
 from ctdbpy.core.state import Client, Freeze, NodeConfig, State
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.buffers import Buffer
@@ -111,6 +112,8 @@ class Node:
         self._has_joined = False
         #: A defect may have left a change half done, so the facts are checked at the end of the step.
         self._is_in_doubt = False
+        #: Components have not yet seen what the last routine steps have changed.
+        self._is_unsettled = False
         #: When the first timer is due, as of the last step.
         self._deadline_s: float | None = None
 
@@ -126,7 +129,11 @@ class Node:
         """
         state = self.state
         state.now_s = now_s
-        if self._deadline_s is not None and now_s >= self._deadline_s:
+        if self._is_unsettled and (self._is_due(now_s) or not is_routine(state, happened)):
+            self.components.runner.now_s = now_s
+            self._settle()
+            self._deadline_s = self.components.deadline_s
+        if self._is_due(now_s):
             if self._has_started and self.components.wake(now_s):
                 self._settle()
         else:
@@ -138,8 +145,12 @@ class Node:
             if not isinstance(happened, _REFUSABLE):
                 raise
             self._note_defect(_told(happened), error)
-        if is_quiet and not self._serve_all():
+        has_run = (is_quiet or self._has_started) and self._serve_all()
+        if is_quiet and not has_run:
             self._deadline_s = _first(self._deadline_s, self.components.routing.deadline_s)
+        elif is_routine(state, happened):
+            self._is_unsettled = True
+            self._deadline_s = _first(self._deadline_s, now_s + SETTLE_WITHIN_S)
         else:
             self._settle()
             self._deadline_s = self.components.deadline_s
@@ -149,6 +160,9 @@ class Node:
             self._is_in_doubt = False
             self.validate()
         return effects
+
+    def _is_due(self, now_s: float) -> bool:
+        return self._deadline_s is not None and now_s >= self._deadline_s
 
     def _note_defect(self, what: str, error: Exception) -> None:
         self._is_in_doubt = True
@@ -167,6 +181,8 @@ class Node:
                 self._start()
             case TimeElapsed():
                 pass
+            case JobAnswered():
+                components.jobs.answered(happened)
             case ClockSet(wall_offset_s):
                 components.placement_reasons.set_clock(wall_offset_s - self.state.wall_offset_s)
                 components.self_reports.set_clock(wall_offset_s)
@@ -232,8 +248,6 @@ class Node:
                     self._link_down(pnn, reason)
                 elif components.links.admit(pnn):
                     self._link_up(pnn)
-            case JobAnswered():
-                components.jobs.answered(happened)
             case SessionLost():
                 components.freezes.session_lost(happened)
             case TraverseEnded(pnn, traverse_id):
@@ -383,6 +397,7 @@ class Node:
         """Serve controls, run procedures and show components the new facts, until nothing is left to do."""
         if not self._has_started:
             return
+        self._is_unsettled = False
         inbox, runner = self.components.routing.inbox, self.components.runner
         for _ in range(_ROUNDS_MAX):
             self._serve_all()

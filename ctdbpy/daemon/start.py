@@ -84,6 +84,9 @@ from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS
 
 log = logging.getLogger("ctdbpy.daemon")
 
+#: New objects until Python searches for garbage. A recovery makes thousands that all stay in use.
+_COLLECT_AFTER: Final = 10_000
+
 EXIT_CANNOT_START: Final = 1
 EXIT_SOCKET: Final = 10
 EXIT_PIDFILE: Final = 11
@@ -217,6 +220,7 @@ def _run(
     selector = EngineSelector(poller)
     # Modules stay for ever. Without this, every full collection would stop the loop to search them.
     gc.freeze()
+    gc.set_threshold(_COLLECT_AFTER)
     try:
         with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
             ended = runner.run(start.serve(records, poller, selector, sockets))

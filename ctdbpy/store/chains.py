@@ -12,6 +12,7 @@ Source: Samba's lib/tdb/common/tdb_private.h (tdb_header) and mutex.c.
 
 from __future__ import annotations
 
+import functools
 import os
 import struct
 from typing import Final
@@ -46,4 +47,9 @@ def chain_starts(tdb: Tdb) -> bytes | None:
 
 def are_empty(starts: bytes | None) -> bool:
     """True if this result of `chain_starts` proves that the file has no record."""
-    return starts is not None and starts == bytes(len(starts))
+    return starts is not None and starts == _zeros(len(starts))
+
+
+@functools.lru_cache(maxsize=1)
+def _zeros(size: int) -> bytes:
+    return bytes(size)

@@ -114,6 +114,11 @@ cdef bint _put(
     cdef Record *made
     if datalen < HEADER_BYTES or keylen == 0:
         return True
+    if table.heads == NULL:
+        # Not before the first record: a recovery has a table for each database, and many stay empty.
+        table.heads = <Record **>calloc(table.chains, sizeof(Record *))
+        if table.heads == NULL:
+            return False
     hashed.dptr = key
     hashed.dsize = keylen
     hash = tdb_jenkins_hash(&hashed)
@@ -188,9 +193,6 @@ cdef class Merge:
         self.db_id = db_id
         self.is_volatile = is_volatile
         self.table.chains = max(chains, 1)
-        self.table.heads = <Record **>calloc(self.table.chains, sizeof(Record *))
-        if self.table.heads == NULL:
-            raise MemoryError
         self.is_reading = False
 
     def __dealloc__(self):

@@ -97,10 +97,10 @@ class Session:
 
     def _gather(self, task: jobs.Gather) -> int:
         self._merge = merge = Merge(self.database.db_id, self.database.is_volatile, self.tdb.hash_size)
-        if not task.with_own:
+        if not task.with_own or are_empty(starts := self._chain_starts()):
             return 0
         with self._marked():
-            return merge.add_own(self.tdb, task.pnn, self._chain_starts())
+            return merge.add_own(self.tdb, task.pnn, starts)
 
     def _spread(self, task: jobs.Spread) -> Generator[bytes, None, bytes]:
         """Return each buffer before storing it here, so that the other nodes store it at the same time."""
@@ -133,7 +133,9 @@ class Session:
             # Read everything at once. Otherwise a commit during this walk, which may take long,
             # would be read in part.
             walk.at_once()
-        walk.skip_empty(self._chain_starts())
+        if are_empty(starts := self._chain_starts()):
+            return jobs.pack_count(0)
+        walk.skip_empty(starts)
         with self._marked():
             yield from walk
         return jobs.pack_count(walk.count)

@@ -24,7 +24,7 @@ from typing import NoReturn
 from ctdbpy.errors import ProtocolError, StoreError
 from ctdbpy.store.disks import explained
 from ctdbpy.store.holder import Holder
-from ctdbpy.store.jobs import Answer, Database, Kind, Plain, Request, take_request, widen
+from ctdbpy.store.jobs import Answer, Database, Kind, Request, take_request, widen
 from ctdbpy.store.sessions import Session, status_of
 from ctdbpy.store.tdb import SEQNUM, Tdb
 from ctdbpy.store.waiter import from_daemon
@@ -92,7 +92,7 @@ class Poll:
             self._received += data
             self._size += len(data)
         while request := take_request(self._received):
-            if request.task == Plain(Kind.STOP):
+            if request.task.kind == Kind.STOP:
                 self._stop(request.job_id)
             else:
                 self._waiting.append(request)
@@ -156,7 +156,7 @@ class Worker:
     def _answer(self, request: Request) -> None:
         status, data = 0, b""
         try:
-            if request.task == Plain(Kind.FREEZE):
+            if request.task.kind == Kind.FREEZE:
                 if self._begin_freeze(request):
                     return
             else:
@@ -174,7 +174,7 @@ class Worker:
 
     def _do(self, request: Request) -> bytes:
         path = request.database.path
-        if request.task == Plain(Kind.FORGET):
+        if request.task.kind == Kind.FORGET:
             self._thaw(path)
             if forgotten := self._sessions.pop(path, None):
                 if self._shared is not None:
@@ -182,7 +182,7 @@ class Worker:
                 forgotten.tdb.close()
             return b""
         session = self._session(request.database)
-        if request.task == Plain(Kind.THAW):
+        if request.task.kind == Kind.THAW:
             self._thaw(path)
             return b""
         parts = session.perform(request.task)
