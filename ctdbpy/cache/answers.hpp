@@ -66,12 +66,13 @@ class Answers {
     static constexpr double TOLD_NAME_S = 0.025;
 
     // The user behind an open file. Its address is the file's `fh`.
-    struct Opener : Who {
+    struct Opener : User {
         bool may_change;
+        uint64_t reported_failures;
     };
 
-    using Deed = std::function<int(Answers &, const NodePtr &)>;
-    using EntryDeed = std::function<int(Answers &, const NodePtr &, Found &)>;
+    using Action = std::function<int(Answers &, const NodePtr &)>;
+    using EntryAction = std::function<int(Answers &, const NodePtr &, Found &)>;
 
     static Answers &self(fuse_req_t request) { return *static_cast<Answers *>(fuse_req_userdata(request)); }
     static Opener &opener(const fuse_file_info *info) { return *reinterpret_cast<Opener *>(info->fh); }
@@ -83,21 +84,21 @@ class Answers {
         return core.find(id);
     }
 
-    // Runs the deed with the node behind an inode. If it fails, the request is answered and the result is false.
-    static bool attempt(fuse_req_t request, fuse_ino_t id, const Deed &deed) {
+    // Runs the action with the node behind an inode. If it fails, the request is answered and the result is false.
+    static bool attempt(fuse_req_t request, fuse_ino_t id, const Action &action) {
         int error = MOVED;
         for (int tries = 0; error == MOVED; tries++) {
             Serving serving(request);
             NodePtr node = self(request).find(id);
-            error = node && tries < 20 ? deed(self(request), node) : ESTALE;
+            error = node && tries < 20 ? action(self(request), node) : ESTALE;
         }
         if (error) fuse_reply_err(request, error);
         return !error;
     }
 
     // For requests that have no answer but success or failure.
-    static void answer(fuse_req_t request, fuse_ino_t id, const Deed &deed) {
-        if (attempt(request, id, deed)) fuse_reply_err(request, 0);
+    static void answer(fuse_req_t request, fuse_ino_t id, const Action &action) {
+        if (attempt(request, id, action)) fuse_reply_err(request, 0);
     }
 
     // -- names and attributes --------------------------------------------------------------------
@@ -146,13 +147,13 @@ class Answers {
         fuse_reply_none(request);
     }
 
-    // Runs what makes or finds a name in a directory, and answers with it. With `info`, the file is opened, too.
-    static void answer_entry(fuse_req_t request, fuse_ino_t parent, const EntryDeed &deed,
+    // Answers with the name that the action makes or finds. With `info`, the file is opened, too.
+    static void answer_entry(fuse_req_t request, fuse_ino_t parent, const EntryAction &action,
                              fuse_file_info *info = nullptr) {
         fuse_entry_param entry;
         bool is_done = attempt(request, parent, [&](Answers &all, const NodePtr &directory) {
             Found found;
-            if (int error = deed(all, directory, found)) return error;
+            if (int error = action(all, directory, found)) return error;
             std::lock_guard lock(all.core.mutex);
             if (found.node && found.node->is_given_back) return MOVED;
             entry = all.entry_of(found);
@@ -162,22 +163,22 @@ class Answers {
         });
         if (!is_done) return;
         Answers &all = self(request);
-        if (info) info->fh = reinterpret_cast<uint64_t>(new Opener{who(request), true});
+        if (info) info->fh = all.new_opener(entry.ino, who(request), true);
         if ((info ? fuse_reply_create(request, &entry, info) : fuse_reply_entry(request, &entry)) != -ENOENT) return;
         if (info) all.end(entry.ino, info);
         all.forget(entry.ino, 1);
     }
 
     // The same for a name that is always made at the main site.
-    static void answer_made(fuse_req_t request, fuse_ino_t parent, const char *name, const EntryDeed &deed) {
+    static void answer_made(fuse_req_t request, fuse_ino_t parent, const char *name, const EntryAction &action) {
         answer_entry(request, parent, [&](Answers &all, const NodePtr &directory, Found &found) {
             int error = all.backlog.drain(directory, name);
-            return error ? error : deed(all, directory, found);
+            return error ? error : action(all, directory, found);
         });
     }
 
-    static void answer_attr(fuse_req_t request, fuse_ino_t id, const Deed &deed) {
-        if (!attempt(request, id, deed)) return;
+    static void answer_attr(fuse_req_t request, fuse_ino_t id, const Action &action) {
+        if (!attempt(request, id, action)) return;
         std::unique_lock lock(self(request).core.mutex);
         NodePtr node = self(request).core.find(id);
         fuse_entry_param entry = self(request).entry_of({node, 0});
@@ -212,25 +213,25 @@ class Answers {
     }
 
     static void setattr(fuse_req_t request, fuse_ino_t id, struct stat *attr, int set, fuse_file_info *) {
-        Wish wish;
-        if (set & FUSE_SET_ATTR_MODE) wish.mode = attr->st_mode & 07777;
-        if (set & FUSE_SET_ATTR_UID) wish.uid = attr->st_uid;
-        if (set & FUSE_SET_ATTR_GID) wish.gid = attr->st_gid;
-        if (set & FUSE_SET_ATTR_SIZE) wish.size = uint64_t(attr->st_size);
-        if (set & FUSE_SET_ATTR_ATIME) wish.set_atime = set & FUSE_SET_ATTR_ATIME_NOW ? Wish::NOW : Wish::GIVEN;
-        if (set & FUSE_SET_ATTR_MTIME) wish.set_mtime = set & FUSE_SET_ATTR_MTIME_NOW ? Wish::NOW : Wish::GIVEN;
-        wish.atime = {uint32_t(attr->st_atim.tv_sec), uint32_t(attr->st_atim.tv_nsec)};
-        wish.mtime = {uint32_t(attr->st_mtim.tv_sec), uint32_t(attr->st_mtim.tv_nsec)};
+        NewAttr wanted;
+        if (set & FUSE_SET_ATTR_MODE) wanted.mode = attr->st_mode & 07777;
+        if (set & FUSE_SET_ATTR_UID) wanted.uid = attr->st_uid;
+        if (set & FUSE_SET_ATTR_GID) wanted.gid = attr->st_gid;
+        if (set & FUSE_SET_ATTR_SIZE) wanted.size = uint64_t(attr->st_size);
+        if (set & FUSE_SET_ATTR_ATIME) wanted.set_atime = set & FUSE_SET_ATTR_ATIME_NOW ? NewAttr::NOW : NewAttr::GIVEN;
+        if (set & FUSE_SET_ATTR_MTIME) wanted.set_mtime = set & FUSE_SET_ATTR_MTIME_NOW ? NewAttr::NOW : NewAttr::GIVEN;
+        wanted.atime = {uint32_t(attr->st_atim.tv_sec), uint32_t(attr->st_atim.tv_nsec)};
+        wanted.mtime = {uint32_t(attr->st_mtim.tv_sec), uint32_t(attr->st_mtim.tv_nsec)};
         answer_attr(request, id, [&](Answers &all, const NodePtr &node) {
-            int error = node->successor ? THROUGH : all.drafts.setattr(node, who(request), wish);
-            return error == THROUGH ? all.files.setattr(current(node), who(request), wish) : error;
+            int error = node->successor ? THROUGH : all.drafts.setattr(node, who(request), wanted);
+            return error == THROUGH ? all.files.setattr(current(node), who(request), wanted) : error;
         });
     }
 
     static void readlink(fuse_req_t request, fuse_ino_t id) {
         std::string target;
-        auto deed = [&](Answers &all, const NodePtr &node) { return all.names.readlink(node, who(request), target); };
-        if (attempt(request, id, deed)) fuse_reply_readlink(request, target.c_str());
+        auto action = [&](Answers &all, const NodePtr &node) { return all.names.readlink(node, who(request), target); };
+        if (attempt(request, id, action)) fuse_reply_readlink(request, target.c_str());
     }
 
     static void mknod(fuse_req_t request, fuse_ino_t parent, const char *name, mode_t mode, dev_t device) {
@@ -295,6 +296,12 @@ class Answers {
         if (!info->keep_cache) node.pages = Inode::DROPPED;
     }
 
+    uint64_t new_opener(fuse_ino_t id, const User &user, bool may_change) {
+        std::lock_guard lock(core.mutex);
+        NodePtr node = core.find(id);
+        return reinterpret_cast<uint64_t>(new Opener{user, may_change, node ? node->failed_writes : 0});
+    }
+
     void end(fuse_ino_t id, fuse_file_info *info) {
         std::unique_ptr<Opener> who(&opener(info));
         // Mapped pages may have been written since the close.
@@ -310,22 +317,22 @@ class Answers {
     }
 
     static void create(fuse_req_t request, fuse_ino_t parent, const char *name, mode_t mode, fuse_file_info *info) {
-        auto deed = [&](Answers &all, const NodePtr &directory, Found &found) {
+        auto action = [&](Answers &all, const NodePtr &directory, Found &found) {
             int error = all.drafts.create(directory, name, who(request), mode, found);
             return error == THROUGH ? all.names.create(directory, name, who(request), mode, info->flags, found) : error;
         };
-        answer_entry(request, parent, deed, info);
+        answer_entry(request, parent, action, info);
     }
 
-    static void answer_open(fuse_req_t request, fuse_ino_t id, fuse_file_info *info, const Who &user) {
+    static void answer_open(fuse_req_t request, fuse_ino_t id, fuse_file_info *info, const User &user) {
         Answers &all = self(request);
-        info->fh = reinterpret_cast<uint64_t>(new Opener{user, is_writer(info)});
+        info->fh = all.new_opener(id, user, is_writer(info));
         if (fuse_reply_open(request, info) == -ENOENT) all.end(id, info);
     }
 
     // After ESTALE the kernel looks the name up again, and opens what it finds.
     static void open(fuse_req_t request, fuse_ino_t id, fuse_file_info *info) {
-        Who user = who(request);
+        User user = who(request);
         bool is_open = attempt(request, id, [&](Answers &all, const NodePtr &node) {
             int error = node->successor ? ESTALE : all.names.getattr(node, user);
             std::unique_lock lock(all.core.mutex);
@@ -375,30 +382,38 @@ class Answers {
         if (is_written) fuse_reply_write(request, size);
     }
 
-    static int save(Answers &all, const NodePtr &node) {
-        return node->draft ? all.drafts.flush(node) : all.files.flush(node);
+    // Every open file reports a failed write, until its fsync has done so. A close does not count, because a child
+    // process closes its inherited descriptors without looking at the result.
+    int save(const NodePtr &node, Opener &file, bool is_fsync) {
+        int error = node->draft ? drafts.flush(node) : files.flush(node);
+        std::lock_guard lock(core.mutex);
+        if (error == MOVED || error == EINTR || file.reported_failures == node->failed_writes) return error;
+        if (is_fsync) file.reported_failures = node->failed_writes;
+        return node->write_error;
     }
 
     // Each close of a descriptor. It also ends the locks that the process has on the file.
     static void flush(fuse_req_t request, fuse_ino_t id, fuse_file_info *info) {
         answer(request, id, [&](Answers &all, const NodePtr &node) {
-            int error = opener(info).may_change ? save(all, node) : 0;
+            int error = opener(info).may_change ? all.save(node, opener(info), false) : 0;
             all.locks.release(current(node), info->lock_owner, 0);
             return error;
         });
     }
 
-    static void fsync(fuse_req_t request, fuse_ino_t id, int, fuse_file_info *) { answer(request, id, save); }
+    static void fsync(fuse_req_t request, fuse_ino_t id, int, fuse_file_info *info) {
+        answer(request, id, [&](Answers &all, const NodePtr &node) { return all.save(node, opener(info), true); });
+    }
 
     // -- directories -----------------------------------------------------------------------------
 
     static void opendir(fuse_req_t request, fuse_ino_t id, fuse_file_info *info) {
-        Who user = who(request);
+        User user = who(request);
         bool is_open = attempt(request, id, [&](Answers &all, const NodePtr &node) {
             if (int error = all.listings.list(node, user)) return error;
             all.listings.look_ahead(node, user);
             std::lock_guard lock(all.core.mutex);
-            if (!node->directory) return MOVED;  // swept away this very moment
+            if (!node->directory) return MOVED;  // `sweep` has just dropped it
             begin(*node, info);
             // Names with a short life are renewed faster by one listing than one by one.
             info->cache_readdir = !all.core.settings.has_news;
@@ -478,10 +493,10 @@ class Answers {
     }
 
     // As on a kernel's NFS mount, this is a lock on all bytes.
-    static void flock(fuse_req_t request, fuse_ino_t id, fuse_file_info *info, int deed) {
+    static void flock(fuse_req_t request, fuse_ino_t id, fuse_file_info *info, int action) {
         struct flock range{};
-        range.l_type = deed & LOCK_UN ? F_UNLCK : deed & LOCK_EX ? F_WRLCK : F_RDLCK;
-        setlk(request, id, info, &range, !(deed & LOCK_NB));
+        range.l_type = action & LOCK_UN ? F_UNLCK : action & LOCK_EX ? F_WRLCK : F_RDLCK;
+        setlk(request, id, info, &range, !(action & LOCK_NB));
     }
 
     // A program that locks expects the present content, and other computers expect its writes in the same file.
@@ -497,7 +512,7 @@ class Answers {
     static void statfs(fuse_req_t request, fuse_ino_t) {
         struct statvfs found{};
         bool is_known = attempt(request, Core::ROOT, [&](Answers &all, const NodePtr &root) {
-            int error = all.core.source->statfs(who(request), root->handle, found, Patience::FORGOING);
+            int error = all.core.source->statfs(who(request), root->handle, found, Patience::UNLESS_CUT);
             std::lock_guard lock(all.core.mutex);
             if (!error) all.space_ = found;
             found = all.space_;
@@ -507,7 +522,7 @@ class Answers {
     }
 
     static void init(void *, fuse_conn_info *connection) {
-        // Truncation goes its own way, by setattr.
+        // The kernel is to truncate by setattr, not as a part of open.
         connection->want &= ~unsigned(FUSE_CAP_ATOMIC_O_TRUNC | FUSE_CAP_READDIRPLUS_AUTO);
         connection->want |= connection->capable & (FUSE_CAP_READDIRPLUS | FUSE_CAP_AUTO_INVAL_DATA);
         connection->max_background = 128;

@@ -18,7 +18,7 @@ struct Draft {
     uint64_t sealed = 0;  // so many bytes belong to a row, and must not change
     std::atomic<double> dirty_s = 0;  // since when it differs from its row
     bool sets_owner = false;
-    Who who;
+    User who;
     std::optional<Key> key;  // none after its name was removed; guarded by the backlog's lock
 };
 
@@ -44,7 +44,7 @@ class Backlog {
     }
 
     // Called with the core's lock held.
-    NodePtr new_draft(const ContentPtr &content, const Attr &attr, const Who &who, bool sets_owner) {
+    NodePtr new_draft(const ContentPtr &content, const Attr &attr, const User &who, bool sets_owner) {
         NodePtr node = core_.new_node("");
         node->attr = attr;
         node->asked_s = now_s();
@@ -77,7 +77,7 @@ class Backlog {
             bool is_there = names_.find(name.parent, name.name, found) && found.node == replaced;
             if (!is_there || !name.base.is({replaced->handle, replaced->attr})) return MOVED;
             core_.hand_over(*replaced, node);
-            chunks_.put_away_later(replaced);
+            chunks_.save_and_close_later(replaced);
         }
         show(pending_of(name), node);
         return 0;
@@ -109,7 +109,7 @@ class Backlog {
         return 0;
     }
 
-    int remove(const Name &name, const Who &who) {
+    int remove(const Name &name, const User &who) {
         std::lock_guard lock(mutex_);
         std::unique_lock core_lock(core_.mutex);
         Pending &pending = pending_of(name);
@@ -247,7 +247,7 @@ class Backlog {
         listings_.show(pending.parent, pending.row.key.second, node);
     }
 
-    Row removal(const Pending &pending, const Who &who) {
+    Row removal(const Pending &pending, const User &who) {
         Row row = pending.row;
         row.content = nullptr;
         row.who = who;
@@ -332,7 +332,7 @@ class Backlog {
         NodePtr root = core_.find(Core::ROOT);
         core_lock.unlock();
         Attr attr;
-        return core_.source->getattr(Who{}, root->handle, attr) == 0;
+        return core_.source->getattr(User{}, root->handle, attr) == 0;
     }
 
     int note_sent(Pending &pending, const Original &sent, uint64_t serial) {

@@ -25,7 +25,7 @@ class Chunks {
 
     // Has all these chunks read and checked. Returns EAGAIN if the file has another version by now, and ENOSPC if the
     // cache may not grow. Called with the lock held.
-    int fetch_range(std::unique_lock<std::mutex> &lock, const NodePtr &node, const DataPtr &data, const Who &who,
+    int fetch_range(std::unique_lock<std::mutex> &lock, const NodePtr &node, const DataPtr &data, const User &who,
                     size_t first, size_t last) {
         bool is_stream = last > first + 1 || node->window > 4;
         for (size_t i = first; i <= last && i < data->states.size(); i++)
@@ -51,7 +51,7 @@ class Chunks {
     }
 
     // The same for a file that no program needs to have open. Called without the lock.
-    int fetch_part(const NodePtr &node, const Who &who, uint64_t offset, uint64_t count) {
+    int fetch_part(const NodePtr &node, const User &who, uint64_t offset, uint64_t count) {
         std::unique_lock lock(core_.mutex);
         if (node->is_busy() || offset >= node->attr.size) return 0;
         DataPtr data = core_.data_of(*node);
@@ -62,15 +62,16 @@ class Chunks {
         int error = lacks(*data, first, last) ? fetch_range(lock, node, data, who, first, last) : 0;
         node->openers--;
         lock.unlock();
-        put_away(node);
+        save_and_close(node);
         return error;
     }
 
-    // Asks ahead for what a program reads next if it reads on. Called with the lock held.
-    void plan_ahead(const NodePtr &node, const DataPtr &data, const Who &who, uint64_t offset, uint64_t end) {
+    // Reads ahead of a program that reads in sequence. Called with the lock held.
+    void plan_ahead(const NodePtr &node, const DataPtr &data, const User &who, uint64_t offset, uint64_t end) {
         // The kernel's requests may arrive out of order.
-        bool is_on = offset <= node->next_read + DataFile::CHUNK && offset + 2 * DataFile::CHUNK >= node->next_read;
-        node->window = is_on ? std::min<uint64_t>(std::max<uint64_t>(2 * node->window, 4), WINDOW_MAX) : 0;
+        bool is_in_order =
+            offset <= node->next_read + DataFile::CHUNK && offset + 2 * DataFile::CHUNK >= node->next_read;
+        node->window = is_in_order ? std::min<uint64_t>(std::max<uint64_t>(2 * node->window, 4), WINDOW_MAX) : 0;
         node->next_read = end;
         if (node->is_busy() || core_.source->is_cut()) return;
         size_t next = (end + DataFile::CHUNK - 1) / DataFile::CHUNK;
@@ -80,14 +81,14 @@ class Chunks {
 
     // Fetches the small files around this one, if another one of the directory was read a moment ago. A program may
     // read them in any order. Called with the lock held.
-    void fetch_siblings(Node &node, const Who &who) {
+    void fetch_siblings(Node &node, const User &who) {
         NodePtr parent = node.parent.lock();
         if (!parent || !parent->directory) return;
         double now = now_s();
-        bool is_one_of_many = now - parent->file_opened_s < 2 && parent->next_read != node.place;
+        bool is_in_ordere_of_many = now - parent->file_opened_s < 2 && parent->next_read != node.place;
         parent->file_opened_s = now;
         parent->next_read = node.place;
-        if (!is_one_of_many || core_.source->is_cut() || core_.readers.waiting() > WAITING_MAX) return;
+        if (!is_in_ordere_of_many || core_.source->is_cut() || core_.readers.waiting() > WAITING_MAX) return;
         auto take = [&](const Entry &entry) {
             const NodePtr &sibling = entry.node;
             if (!sibling || sibling->draft || !sibling->attr.is_file() || sibling->attr.size > DataFile::CHUNK) return;
@@ -115,12 +116,12 @@ class Chunks {
         core_.store.save(data->id, version, data->sums);
     }
 
-    void put_away_later(const NodePtr &node) {
-        core_.housework.add([this, node] { put_away(node); });
+    void save_and_close_later(const NodePtr &node) {
+        core_.housework.add([this, node] { save_and_close(node); });
     }
 
     // Computes missing checksums, notes in the database what is here, and closes the file if no program uses it.
-    void put_away(const NodePtr &node) {
+    void save_and_close(const NodePtr &node) {
         std::unique_lock lock(core_.mutex);
         DataPtr data = node->data;
         if (!data || node->writers || node->is_busy()) return;
@@ -139,7 +140,7 @@ class Chunks {
                     sums[i] = data->read(i, version.size, bytes) ? checksum(bytes) : 0;
             }
             lock.lock();
-            if (!data->is_saved || data->version != version) return put_away_later(node);  // changed meanwhile
+            if (!data->is_saved || data->version != version) return save_and_close_later(node);  // changed meanwhile
             core_.store.save(data->id, version, sums);
         }
         node->close_data();
@@ -148,17 +149,17 @@ class Chunks {
   private:
     static constexpr size_t WINDOW_MAX = 64, SIBLINGS = 16, WAITING_MAX = 2000;
 
-    void fetch_later(const NodePtr &node, const DataPtr &data, const Who &who, size_t chunk, bool is_urgent) {
+    void fetch_later(const NodePtr &node, const DataPtr &data, const User &who, size_t chunk, bool is_urgent) {
         data->states[chunk] = DataFile::COMING;
         auto task = [this, node, data, who, chunk] {
             fetch(node, data, who, chunk, true);
             std::lock_guard lock(core_.mutex);
-            if (!node->opens && !node->openers) put_away_later(node);
+            if (!node->opens && !node->openers) save_and_close_later(node);
         };
         core_.readers.add(task, is_urgent);
     }
 
-    // Whether a chunk from before this process is what it was. Then it counts as here.
+    // Compares a chunk on the disk with its checksum, and marks it HERE if they match.
     bool check(const DataPtr &data, size_t chunk) {
         std::string bytes;
         uint32_t sum;
@@ -189,7 +190,7 @@ class Chunks {
     }
 
     // Reads a chunk from the server. `is_stream`: others are read at the same time, so it needs only one connection.
-    int fetch(const NodePtr &node, const DataPtr &data, const Who &who, size_t chunk, bool is_stream) {
+    int fetch(const NodePtr &node, const DataPtr &data, const User &who, size_t chunk, bool is_stream) {
         std::unique_lock lock(core_.mutex);
         Version version = data->version;
         size_t length = chunk < data->states.size() && node->data == data ? data->length(chunk) : 0;

@@ -108,7 +108,7 @@ struct Core {
         return found == by_id.end() ? nullptr : found->second;
     }
 
-    // Makes the kernel ask for the attributes. Never without need: the kernel then ignores an answer that is under way.
+    // Makes the kernel ask for the attributes. Only if it has some, since it also ignores an answer under way.
     void withdraw(Node &node) {
         if (std::exchange(node.is_attr_shown, false) && node.lookups) tell_kernel(node.id);
     }
@@ -299,6 +299,7 @@ struct Core {
             node.outdate_pages();
         }
         if (next.size == node.attr.size) store.relabel(node.handle, node.attr.version(), next);
+        if (next.size > DataFile::BYTES_MAX) node.data = nullptr;
         if (node.data) node.data->become(next);
     }
 

@@ -59,7 +59,7 @@ class Query {
         return *this;
     }
     bool next() { return statement_ && (status_ = sqlite3_step(statement_)) == SQLITE_ROW; }
-    bool is_well() const { return status_ == SQLITE_ROW || status_ == SQLITE_DONE; }
+    bool is_ok() const { return status_ == SQLITE_ROW || status_ == SQLITE_DONE; }
     int64_t integer(int column) { return sqlite3_column_int64(statement_, column); }
     std::string blob(int column) {
         auto at = static_cast<const char *>(sqlite3_column_blob(statement_, column));

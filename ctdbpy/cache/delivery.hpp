@@ -25,8 +25,8 @@ class Delivery {
             if (int error = release_old()) return error;
         }
         Made made;
-        Wish wish{.mode = row_.sets_owner ? 0600 : (row_.attr.mode & 0777) | 0600};
-        int error = source_.create(who_, directory_, new_, wish, std::nullopt, made, change_);
+        NewAttr wanted{.mode = row_.sets_owner ? 0600 : (row_.attr.mode & 0777) | 0600};
+        int error = source_.create(who_, directory_, new_, wanted, std::nullopt, made, change_);
         if (!error && made.handle.empty()) error = source_.lookup(who_, directory_, new_, made);
         if (!error) error = write(made.handle);
         if (!error && row_.sets_owner) {
@@ -34,9 +34,9 @@ class Delivery {
             if (error == EPERM) error = 0;  // the server maps root to another user
         }
         if (error) return error;
-        wish = {.mode = row_.attr.mode, .atime = row_.attr.atime, .mtime = row_.attr.mtime};
-        wish.set_atime = wish.set_mtime = Wish::GIVEN;
-        if ((error = source_.setattr(who_, made.handle, wish, change_))) return error;
+        wanted = {.mode = row_.attr.mode, .atime = row_.attr.atime, .mtime = row_.attr.mtime};
+        wanted.set_atime = wanted.set_mtime = NewAttr::GIVEN;
+        if ((error = source_.setattr(who_, made.handle, wanted, change_))) return error;
         sent = {made.handle, change_.after.value_or(Attr{})};
         return change_.after ? 0 : source_.getattr(who_, sent.handle, sent.attr);
     }
@@ -190,7 +190,7 @@ class Delivery {
     Source &source_;
     const Row &row_;
     const Report report_;
-    const Who &who_ = row_.who;
+    const User &who_ = row_.who;
     const Handle &directory_ = row_.key.first;
     const std::string &name_ = row_.key.second;
     const std::string new_ = core_.own_prefix + row_.token + ".new", old_ = core_.own_prefix + row_.token + ".old";

@@ -16,7 +16,7 @@ class Drafts {
     Drafts(Core &core, Journal &journal, Backlog &backlog, Names &names, Files &files)
         : core_(core), journal_(journal), backlog_(backlog), names_(names), files_(files) {}
 
-    int create(const NodePtr &parent, const std::string &name, const Who &who, mode_t mode, Found &found) {
+    int create(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, Found &found) {
         ContentPtr content = accepts() && core_.store.take_free_space(0) ? journal_.content() : nullptr;
         if (!content || content->open(O_WRONLY | O_CREAT).error) return through(parent, name);
         std::unique_lock lock(core_.mutex);
@@ -34,7 +34,7 @@ class Drafts {
     }
 
     // Makes a draft of a file of the main site, with at most `size` of its bytes. Returns MOVED if that is done.
-    int take(const NodePtr &node, const Who &who, uint64_t size = UINT64_MAX) {
+    int take(const NodePtr &node, const User &who, uint64_t size = UINT64_MAX) {
         if (!accepts()) return THROUGH;
         std::unique_lock lock(core_.mutex);
         Backlog::Name name{node->parent.lock(), node->name, {node->handle, node->attr}};
@@ -84,30 +84,31 @@ class Drafts {
         return 0;
     }
 
-    int setattr(const NodePtr &node, const Who &who, const Wish &wish) {
+    int setattr(const NodePtr &node, const User &who, const NewAttr &wanted) {
         if (!node->draft) {
             // A directory may lose the permission that deliveries need, and they would change its times again.
             if (attr_of(*node).is_directory()) return through(node, "");
-            return wish.size ? take(node, who, *wish.size) : THROUGH;
+            return wanted.size ? take(node, who, *wanted.size) : THROUGH;
         }
         Draft &draft = *node->draft;
         std::lock_guard lock(draft.mutex);
         if (!draft.content) return MOVED;
-        if (int error = wish.size ? resize(draft, attr_of(*node).size, *wish.size) : 0) return error;
+        if (int error = wanted.size ? resize(draft, attr_of(*node).size, *wanted.size) : 0) return error;
         if (!draft.dirty_s) draft.dirty_s = now_s();
-        if (wish.uid || wish.gid) {
+        if (wanted.uid || wanted.gid) {
             draft.sets_owner = true;
             draft.who = who;
         }
         std::unique_lock core_lock(core_.mutex);
         Attr &attr = node->attr;
         attr.ctime = time_now();
-        attr.mode = wish.mode.value_or(attr.mode);
-        attr.uid = wish.uid.value_or(attr.uid);
-        attr.gid = wish.gid.value_or(attr.gid);
-        attr.size = attr.used = wish.size.value_or(attr.size);
-        if (wish.set_atime) attr.atime = wish.set_atime == Wish::GIVEN ? wish.atime : attr.ctime;
-        if (wish.set_mtime || wish.size) attr.mtime = wish.set_mtime == Wish::GIVEN ? wish.mtime : attr.ctime;
+        attr.mode = wanted.mode.value_or(attr.mode);
+        attr.uid = wanted.uid.value_or(attr.uid);
+        attr.gid = wanted.gid.value_or(attr.gid);
+        attr.size = attr.used = wanted.size.value_or(attr.size);
+        if (wanted.set_atime) attr.atime = wanted.set_atime == NewAttr::GIVEN ? wanted.atime : attr.ctime;
+        if (wanted.set_mtime || wanted.size)
+            attr.mtime = wanted.set_mtime == NewAttr::GIVEN ? wanted.mtime : attr.ctime;
         if (node->writers) return 0;  // saved when they close it
         core_lock.unlock();
         return seal(node, std::nullopt);
@@ -120,7 +121,7 @@ class Drafts {
         return node->draft->dirty_s ? seal(node, std::nullopt) : 0;
     }
 
-    int remove(const NodePtr &parent, const std::string &name, const Who &who) {
+    int remove(const NodePtr &parent, const std::string &name, const User &who) {
         Backlog::Name where{parent, name, {}};
         NodePtr node;
         if (int error = find(where, who, node)) return error;
@@ -129,7 +130,7 @@ class Drafts {
     }
 
     int rename(const NodePtr &parent, const std::string &name, const NodePtr &new_parent, const std::string &new_name,
-               const Who &who) {
+               const User &who) {
         Backlog::Name from{parent, name, {}}, to{new_parent, new_name, {}};
         NodePtr node, replaced;
         if (int error = find(from, who, node)) return error == THROUGH ? through(new_parent, new_name) : error;
@@ -205,7 +206,7 @@ class Drafts {
     }
 
     // Delivery makes a new file. That must not cut a hard link or change the owner, and the directory must allow it.
-    static bool can_replace(const Node &node, const Node &parent, const Who &who) {
+    static bool can_replace(const Node &node, const Node &parent, const User &who) {
         auto is_member = [&](uint32_t gid) { return gid == who.gid || std::ranges::count(who.groups, gid); };
         if (!is_plain(node) || node.is_written_through || node.hidden) return false;
         uint32_t bit = parent.attr.uid == who.uid ? S_IWUSR : is_member(parent.attr.gid) ? S_IWGRP : S_IWOTH;
@@ -213,7 +214,7 @@ class Drafts {
     }
 
     // Finds what a name stands for. The kernel has just looked it up, and the program acts on that answer.
-    int find(Backlog::Name &name, const Who &who, NodePtr &node) {
+    int find(Backlog::Name &name, const User &who, NodePtr &node) {
         std::unique_lock lock(core_.mutex);
         if (!core_.settings.writes_back && !name.parent->pending.count(name.name)) return THROUGH;
         Found found;
@@ -227,7 +228,7 @@ class Drafts {
         return 0;
     }
 
-    int fill(const Content &content, const NodePtr &node, uint64_t id, const Who &who, uint64_t size) {
+    int fill(const Content &content, const NodePtr &node, uint64_t id, const User &who, uint64_t size) {
         Descriptor file = content.open(O_WRONLY | O_CREAT);
         std::string bytes;
         for (uint64_t at = 0; at < size; at += BLOCK) {

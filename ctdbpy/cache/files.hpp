@@ -13,7 +13,7 @@ class Files {
 
     // Fetches a small file whole, and the beginning of a large one. An open can still be tried again if the file has
     // been changed or replaced; a read cannot. Called with the lock held.
-    int prepare_reading(std::unique_lock<std::mutex> &lock, const NodePtr &node, const Who &who) {
+    int prepare_reading(std::unique_lock<std::mutex> &lock, const NodePtr &node, const User &who) {
         chunks_.fetch_siblings(*node, who);
         if (!node->opens) node->next_read = node->window = 0;
         int error = EAGAIN;
@@ -30,21 +30,21 @@ class Files {
         }
         if (error == EAGAIN || error == ENOSPC) error = node->attr.size <= SMALL ? fetch_spare(lock, *node, who, 0) : 0;
         node->openers--;
-        if (error) chunks_.put_away_later(node);
+        if (error) chunks_.save_and_close_later(node);
         return error;
     }
 
     // After the last close: has the checksums written, and removes a file without a name. Called with the lock held.
-    void close(const NodePtr &node, const Who &who) {
+    void close(const NodePtr &node, const User &who) {
         node->is_filled_here = false;
         if (std::exchange(node->spare, nullptr)) node->outdate_pages();
         node->close_data();
-        if (node->data) chunks_.put_away_later(node);
+        if (node->data) chunks_.save_and_close_later(node);
         if (node->hidden) core_.senders.add([this, node, who] { names_.remove_hidden(node, who); });
     }
 
     // Reads for the kernel's inode `id`.
-    int read(const NodePtr &node, uint64_t id, const Who &who, uint64_t offset, size_t size, std::string &bytes) {
+    int read(const NodePtr &node, uint64_t id, const User &who, uint64_t offset, size_t size, std::string &bytes) {
         std::unique_lock lock(core_.mutex);
         for (int tries = 0; node->id == id; tries++) {
             uint64_t end = std::min(offset + size, node->attr.size);
@@ -68,7 +68,7 @@ class Files {
     }
 
     // Without a place, it appends.
-    int write(const NodePtr &node, const Who &who, std::optional<uint64_t> place, std::string_view bytes) {
+    int write(const NodePtr &node, const User &who, std::optional<uint64_t> place, std::string_view bytes) {
         std::unique_lock lock(core_.mutex);
         uint64_t offset = place.value_or(node->attr.size);
         if (!node->writing) node->writing = std::make_unique<Writing>();
@@ -82,6 +82,7 @@ class Files {
         if (writing.error) return std::exchange(writing.error, 0);
         if (!writing.is_busy()) {
             writing.changes.clear();
+            writing.has_failed = false;
             core_.data_of(*node);
             writing.began = node->attr.version();
             writing.began_s = now_s();
@@ -102,7 +103,7 @@ class Files {
         return 0;
     }
 
-    // Waits until the main site has all that was written. Returns the first error since the last time. `keeps_error`:
+    // Waits until the main site has all that was written. Returns the error of a failed write, once. `keeps_error`:
     // the program did not ask for it, and gets it at its next write or close.
     int flush(const NodePtr &node, bool keeps_error = false) {
         std::unique_lock lock(core_.mutex);
@@ -112,18 +113,18 @@ class Files {
     }
 
     // Sets attributes. Unsent writes go first, and a new length also holds for what is cached.
-    int setattr(const NodePtr &node, const Who &who, const Wish &wish) {
+    int setattr(const NodePtr &node, const User &who, const NewAttr &wanted) {
         if (int error = flush(node, true)) return error;
-        if (wish.size) {
+        if (wanted.size) {
             std::unique_lock lock(core_.mutex);
             DataPtr data = node->data;
             while (data && data->is_fetching())
                 if (core_.wait(lock)) return EINTR;
         }
-        return names_.setattr(node, who, wish);
+        return names_.setattr(node, who, wanted);
     }
 
-    // Sends what programs have left lying for a second without closing the file.
+    // Sends writes that are a second old, although their file is still open.
     void tend() {
         std::lock_guard lock(core_.mutex);
         std::vector<NodePtr> writers(core_.writers.begin(), core_.writers.end());
@@ -154,7 +155,7 @@ class Files {
     }
 
     // Returns EAGAIN if the file has changed or has unsent writes in the way, and ENOSPC if the disk cannot be used.
-    int read_cached(std::unique_lock<std::mutex> &lock, const NodePtr &node, const Who &who, uint64_t offset,
+    int read_cached(std::unique_lock<std::mutex> &lock, const NodePtr &node, const User &who, uint64_t offset,
                     uint64_t end, std::string &bytes) {
         DataPtr data = node->is_busy() ? node->data : core_.data_of(*node);
         if (!data || end > data->version.size) return ENOSPC;
@@ -170,9 +171,10 @@ class Files {
     }
 
     // Reads into memory with one call: for a full disk, or a file that changes all the time.
-    int fetch_spare(std::unique_lock<std::mutex> &lock, Node &node, const Who &who, uint64_t offset) {
+    int fetch_spare(std::unique_lock<std::mutex> &lock, Node &node, const User &who, uint64_t offset) {
         auto piece = std::make_shared<Piece>(Piece{offset, {}});
         Attr attr;
+        Version before = node.attr.version();
         double asked_s = now_s();
         lock.unlock();
         int error = core_.source->read(who, node.handle, offset, SMALL, false, piece->bytes, attr);
@@ -182,7 +184,9 @@ class Files {
         if (error) return error == EAGAIN ? 0 : error;
         core_.note(node, attr, asked_s);
         bool is_whole = piece->end() == std::min(offset + SMALL, attr.size);
-        if (is_whole && !node.is_busy() && node.attr.version() == attr.version()) node.spare = piece;
+        // The attributes are from after the reading. If they are new, this part may not fit the file's other parts.
+        bool fits = before == attr.version() || (!offset && attr.size <= SMALL) || node.is_live;
+        if (is_whole && fits && !node.is_busy() && node.attr.version() == attr.version()) node.spare = piece;
         return 0;
     }
 
@@ -216,12 +220,14 @@ class Files {
     // Puts written bytes into the cache's own file. Chunks that were not here stay so, unless these bytes are all that
     // they have. Called with the lock held, which it releases while it writes.
     void store(std::unique_lock<std::mutex> &lock, Node &node, uint64_t offset, std::string_view bytes) {
+        if (offset + bytes.size() > DataFile::BYTES_MAX) node.data = nullptr;
         DataPtr data = node.data;
         uint64_t end = offset + bytes.size(), old = data ? data->version.size : node.attr.size;
         node.attr.size = std::max(node.attr.size, end);
         if (!data) return;
         size_t first = offset / DataFile::CHUNK, last = (end - 1) / DataFile::CHUNK;
         if (end > old) data->resize(end);
+        uint64_t growth = end > old ? end - std::max(old, offset) : 0;
         for (size_t i = first; i <= last; i++) {
             while (data->states[i] == DataFile::COMING && core_.is_serving)
                 core_.changed.wait_for(lock, std::chrono::milliseconds(250));
@@ -229,6 +235,8 @@ class Files {
             bool covers_all = offset <= begin && end >= stop, leaves_gap = offset > stop;
             // An unchecked chunk would have to be read first.
             bool is_here = (data->states[i] == DataFile::HERE || covers_all || stop == begin) && !leaves_gap;
+            if (data->states[i] == DataFile::ABSENT && offset < stop)  // it fills a hole
+                growth += std::min(end, stop) - std::max(offset, begin);
             data->states[i] = is_here ? DataFile::HERE : DataFile::ABSENT;
             data->sums[i] = 0;
         }
@@ -236,8 +244,9 @@ class Files {
         if (old % DataFile::CHUNK && edge < first && data->states[edge] != DataFile::COMING)
             data->states[edge] = DataFile::ABSENT;
         data->is_saved = false;
+        if (first == last && data->states[first] == DataFile::ABSENT) return;
         lock.unlock();
-        bool is_kept = core_.store.take_room(data->id, end > old ? end - std::max(old, offset) : 0) &&
+        bool is_kept = core_.store.take_room(data->id, growth) &&
                        pwrite(data->fd, bytes.data(), bytes.size(), off_t(offset)) == ssize_t(bytes.size());
         lock.lock();
         if (is_kept) return;
@@ -259,7 +268,7 @@ class Files {
         }
     }
 
-    void deliver(const NodePtr &node, const Piece &piece, const Who &who, bool is_short) {
+    void deliver(const NodePtr &node, const Piece &piece, const User &who, bool is_short) {
         std::vector<Change> changes;
         int error = core_.source->write(who, node->handle, piece.offset, piece.bytes, is_short, changes);
         core_.counters.written_bytes += piece.bytes.size();
@@ -270,7 +279,11 @@ class Files {
         writing.under_way.erase(own);
         writing.changes.insert(writing.changes.end(), changes.begin(), changes.end());
         if (error == ESTALE) core_.doubt_name(*node);
-        if (error && !writing.error) writing.error = error;
+        if (error) {
+            writing.error = node->write_error = error;
+            writing.has_failed = true;
+            node->failed_writes++;
+        }
         settle_if_done(node);
     }
 
@@ -292,18 +305,18 @@ class Files {
                 latest = each.after;
         }
         // NFS-Ganesha does not say how a file was before a write. Then only a file that was filled here is certain.
-        bool is_ours = latest && !writing.error && latest->size == node->attr.size;
+        bool is_ours = latest && !writing.has_failed && latest->size == node->attr.size;
         for (const Change &each : changes)
             is_ours &= each.after && (each.before ? made.count(*each.before) != 0 : node->is_filled_here);
         if (latest) core_.set_attr(*node, *latest, writing.began_s);
         node->asked_s = now_s();
-        if (!latest || writing.error) core_.doubt(*node);
+        if (!latest || writing.has_failed) core_.doubt(*node);
         if (!is_ours) {
             node->data = nullptr;
             return core_.store.forget(node->handle);
         }
         if (node->data) node->data->become(latest->version());
-        if (!node->opens) chunks_.put_away_later(node);
+        if (!node->opens) chunks_.save_and_close_later(node);
     }
 
     Core &core_;

@@ -41,7 +41,7 @@ using Key = std::pair<Handle, std::string>;  // a directory, and a name in it
 struct Row {
     Key key;
     std::string path;  // for people
-    Who who;
+    User who;
     Original base;       // what this computer has last seen under the name
     ContentPtr content;  // null: the name is removed
     Attr attr;           // only the first `attr.size` bytes of the content count
@@ -82,7 +82,7 @@ class Journal {
             rows.push_back(unpack({query.blob(0), query.blob(1)}, query.blob(2)));
             if (rows.back().content) used.insert(rows.back().content->name);
         }
-        if (!query.is_well()) refuse(database_.reason());
+        if (!query.is_ok()) refuse(database_.reason());
         claim(!rows.empty());
         std::error_code error;
         for (const auto &entry : std::filesystem::directory_iterator(directory_ + "/files", error))
@@ -118,16 +118,16 @@ class Journal {
 
     // Saves all rows or none. A row without a serial is deleted.
     int save(std::initializer_list<Row> rows) {
-        bool is_well = database_.run("BEGIN");
+        bool is_ok = database_.run("BEGIN");
         for (const Row &row : rows) {
             Query query(database_, row.serial ? "INSERT OR REPLACE INTO names VALUES (?, ?, ?)"
                                               : "DELETE FROM names WHERE directory = ? AND name = ?");
             query.bind(row.key.first).bind(row.key.second);
             if (row.serial) query.bind(pack(row));
-            if (is_well) query.next();
-            is_well = query.is_well();
+            if (is_ok) query.next();
+            is_ok = query.is_ok();
         }
-        if (is_well && database_.run("COMMIT")) return 0;
+        if (is_ok && database_.run("COMMIT")) return 0;
         int error = sqlite3_errcode(database_.connection) == SQLITE_FULL ? ENOSPC : EIO;
         database_.run("ROLLBACK");
         return error;
@@ -143,7 +143,7 @@ class Journal {
     int add_conflict(const Row &row, const std::string &reason, const std::string &copy) {
         Query query(database_, "INSERT OR REPLACE INTO conflicts VALUES (?, ?, ?, ?, ?)");
         query.bind(row.token + copy).bind(row.path).bind(reason).bind(copy).bind(uint64_t(time(nullptr))).next();
-        return query.is_well() ? 0 : ENOSPC;
+        return query.is_ok() ? 0 : ENOSPC;
     }
 
     size_t count_conflicts() {
@@ -187,7 +187,7 @@ class Journal {
         if (has_rows) refuse("it has changes for '" + owner + "'; mount that first, or use another --cache");
         Query query(database_, "INSERT OR REPLACE INTO owner (rowid, source, mark) VALUES (1, ?, ?)");
         query.bind(source).bind(mark).next();
-        if (!query.is_well()) refuse(database_.reason());
+        if (!query.is_ok()) refuse(database_.reason());
     }
 
     static void pack(Writer &writer, const Attr &attr) {

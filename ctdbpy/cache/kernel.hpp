@@ -46,9 +46,9 @@ class Serving {
     ~Serving() { program_was_killed = nullptr; }
 };
 
-inline Who who(fuse_req_t request) {
+inline User who(fuse_req_t request) {
     const fuse_ctx *context = fuse_req_ctx(request);
-    Who found{uint32_t(context->uid), uint32_t(context->gid), {}};
+    User found{uint32_t(context->uid), uint32_t(context->gid), {}};
     if (!found.uid) return found;
     gid_t groups[64];
     int count = fuse_req_getgroups(request, 64, groups);

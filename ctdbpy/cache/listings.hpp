@@ -11,9 +11,9 @@ class Listings {
     explicit Listings(Core &core) : core_(core) {}
 
     // Makes sure that a directory is known as a whole. Returns 0 also for an old listing while the line is cut.
-    // `is_forced`: asks although the listing is trusted. With FORGOING it does not wait for a cut line even if nothing
-    // is known.
-    int list(const NodePtr &node, const Who &who, Patience patience = Patience::NEEDED, bool is_forced = false) {
+    // `is_forced`: asks although the listing is trusted. With UNLESS_CUT it does not wait for a cut line even if
+    // nothing is known.
+    int list(const NodePtr &node, const User &who, Patience patience = Patience::NEEDED, bool is_forced = false) {
         double began_s = now_s();
         std::unique_lock lock(core_.mutex);
         while (true) {
@@ -25,7 +25,7 @@ class Listings {
                     core_.counters.stale_answers++;
                     return 0;
                 }
-                if (patience == Patience::FORGOING || core_.settings.fails_when_cut) return error;
+                if (patience == Patience::UNLESS_CUT || core_.settings.fails_when_cut) return error;
             }
             do {
                 if (core_.wait(lock)) return EINTR;
@@ -35,7 +35,7 @@ class Listings {
     }
 
     // Asks for the directories that a program may open next: those below this one, and the ones beside it.
-    void look_ahead(const NodePtr &node, const Who &who) {
+    void look_ahead(const NodePtr &node, const User &who) {
         std::vector<NodePtr> next;
         {
             std::lock_guard lock(core_.mutex);
@@ -62,7 +62,7 @@ class Listings {
     bool is_fresh(const Node &node) { return node.directory && core_.trusts(node.directory->check); }
 
     // Reads an unknown directory in the background, unless it is large.
-    void list_later(const NodePtr &node, const Who &who) {
+    void list_later(const NodePtr &node, const User &who) {
         if (node->directory || node->attr.size > AHEAD_BYTES_MAX || node->ahead_s) return;
         node->ahead_s = now_s();
         ask_ahead(node, who, 0);
@@ -90,7 +90,7 @@ class Listings {
     static constexpr uint64_t AHEAD_BYTES_MAX = 256 << 10;  // some thousand names
 
     // Asks the server, and releases the lock meanwhile. A large directory is read again only if its times have changed.
-    int read(std::unique_lock<std::mutex> &lock, const NodePtr &node, const Who &who, bool is_forced) {
+    int read(std::unique_lock<std::mutex> &lock, const NodePtr &node, const User &who, bool is_forced) {
         if (core_.source->is_cut()) return EHOSTDOWN;
         node->is_listing = true;
         std::optional<Version> known;
@@ -99,9 +99,9 @@ class Listings {
         double asked_s = now_s();
         std::vector<Listed> listed;
         std::optional<Attr> attr;
-        int error = known ? core_.source->getattr(who, node->handle, attr.emplace(), Patience::FORGOING) : 0;
+        int error = known ? core_.source->getattr(who, node->handle, attr.emplace(), Patience::UNLESS_CUT) : 0;
         bool is_same = known && attr->version() == known;
-        if (!error && !is_same) error = core_.source->list(who, node->handle, listed, attr, Patience::FORGOING);
+        if (!error && !is_same) error = core_.source->list(who, node->handle, listed, attr, Patience::UNLESS_CUT);
         lock.lock();
         node->is_listing = false;
         node->misses = 0;
@@ -163,10 +163,10 @@ class Listings {
         }
     }
 
-    void ask_ahead(const NodePtr &node, const Who &who, int depth) {
+    void ask_ahead(const NodePtr &node, const User &who, int depth) {
         if (core_.readers.waiting() > AHEAD_WAITING_MAX) return;
         core_.readers.add([this, node, who, depth] {
-            if (list(node, who, Patience::FORGOING) || !depth) return;
+            if (list(node, who, Patience::UNLESS_CUT) || !depth) return;
             std::vector<NodePtr> next;
             {
                 std::lock_guard lock(core_.mutex);

@@ -34,35 +34,36 @@ class Local : public Source {
         names_.erase(handle);
     }
 
-    int getattr(const Who &who, const Handle &handle, Attr &attr, Patience) override {
+    int getattr(const User &who, const Handle &handle, Attr &attr, Patience) override {
         return with(who, handle, [&](int, const Attr &now) {
             attr = now;
             return 0;
         });
     }
 
-    int setattr(const Who &who, const Handle &handle, const Wish &wish, Change &change) override {
+    int setattr(const User &who, const Handle &handle, const NewAttr &wanted, Change &change) override {
         return changing(who, handle, change, [&](int fd) {
             std::string path = path_to(fd);
-            if ((wish.uid || wish.gid) && fchownat(fd, "", wish.uid.value_or(-1), wish.gid.value_or(-1), AT_EMPTY_PATH))
+            if ((wanted.uid || wanted.gid) &&
+                fchownat(fd, "", wanted.uid.value_or(-1), wanted.gid.value_or(-1), AT_EMPTY_PATH))
                 return errno;
-            if (wish.mode && chmod(path.c_str(), *wish.mode)) return errno;
-            if (wish.size) {
+            if (wanted.mode && chmod(path.c_str(), *wanted.mode)) return errno;
+            if (wanted.size) {
                 Descriptor file(reopen(who, fd, O_WRONLY));
-                if (int error = file.error ? file.error : result(ftruncate(file.fd, off_t(*wish.size)))) return error;
+                if (int error = file.error ? file.error : result(ftruncate(file.fd, off_t(*wanted.size)))) return error;
             }
-            timespec times[] = {time_of(wish.set_atime, wish.atime), time_of(wish.set_mtime, wish.mtime)};
+            timespec times[] = {time_of(wanted.set_atime, wanted.atime), time_of(wanted.set_mtime, wanted.mtime)};
             // Truncating has set the time, which only the owner could do explicitly.
-            if (wish.size && wish.set_mtime == Wish::NOW) times[1].tv_nsec = UTIME_OMIT;
+            if (wanted.size && wanted.set_mtime == NewAttr::NOW) times[1].tv_nsec = UTIME_OMIT;
             return result(utimensat(AT_FDCWD, path.c_str(), times, 0));
         });
     }
 
-    int lookup(const Who &who, const Handle &directory, const std::string &name, Made &made, Patience) override {
+    int lookup(const User &who, const Handle &directory, const std::string &name, Made &made, Patience) override {
         return with(who, directory, [&](int fd, const Attr &) { return enter(directory, fd, name, made); });
     }
 
-    int readlink(const Who &who, const Handle &handle, std::string &target) override {
+    int readlink(const User &who, const Handle &handle, std::string &target) override {
         return with(who, handle, [&](int fd, const Attr &) {
             char bytes[PATH_MAX_BYTES];
             ssize_t count = readlinkat(fd, "", bytes, sizeof bytes);
@@ -71,7 +72,7 @@ class Local : public Source {
         });
     }
 
-    int read(const Who &who, const Handle &handle, uint64_t offset, size_t count, bool, std::string &bytes,
+    int read(const User &who, const Handle &handle, uint64_t offset, size_t count, bool, std::string &bytes,
              Attr &attr) override {
         Change change;
         int error = changing(who, handle, change,
@@ -80,45 +81,45 @@ class Local : public Source {
         return error ? error : change.after ? 0 : ESTALE;
     }
 
-    int write(const Who &who, const Handle &handle, uint64_t offset, std::string_view bytes, bool,
+    int write(const User &who, const Handle &handle, uint64_t offset, std::string_view bytes, bool,
               std::vector<Change> &changes) override {
         return changing(who, handle, changes.emplace_back(),
                         [&](int fd) { return Descriptor(reopen(who, fd, O_WRONLY | O_DSYNC)).write(offset, bytes); });
     }
 
-    int create(const Who &who, const Handle &directory, const std::string &name, const Wish &wish,
+    int create(const User &who, const Handle &directory, const std::string &name, const NewAttr &wanted,
                const std::optional<uint64_t> &verifier, Made &made, Change &change) override {
         int flags = O_WRONLY | O_CREAT | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC;
-        flags |= (verifier ? O_EXCL : 0) | (wish.size ? O_TRUNC : 0);
+        flags |= (verifier ? O_EXCL : 0) | (wanted.size ? O_TRUNC : 0);
         return make(who, directory, name, made, change,
-                    [&](int fd) { return Descriptor(openat(fd, name.c_str(), flags, *wish.mode)).error; });
+                    [&](int fd) { return Descriptor(openat(fd, name.c_str(), flags, *wanted.mode)).error; });
     }
 
-    int mkdir(const Who &who, const Handle &directory, const std::string &name, const Wish &wish, Made &made,
+    int mkdir(const User &who, const Handle &directory, const std::string &name, const NewAttr &wanted, Made &made,
               Change &change) override {
         return make(who, directory, name, made, change,
-                    [&](int fd) { return result(mkdirat(fd, name.c_str(), *wish.mode)); });
+                    [&](int fd) { return result(mkdirat(fd, name.c_str(), *wanted.mode)); });
     }
 
-    int symlink(const Who &who, const Handle &directory, const std::string &name, const std::string &target, Made &made,
-                Change &change) override {
+    int symlink(const User &who, const Handle &directory, const std::string &name, const std::string &target,
+                Made &made, Change &change) override {
         return make(who, directory, name, made, change,
                     [&](int fd) { return result(symlinkat(target.c_str(), fd, name.c_str())); });
     }
 
-    int mknod(const Who &who, const Handle &directory, const std::string &name, mode_t mode, dev_t device, const Wish &,
-              Made &made, Change &change) override {
+    int mknod(const User &who, const Handle &directory, const std::string &name, mode_t mode, dev_t device,
+              const NewAttr &, Made &made, Change &change) override {
         return make(who, directory, name, made, change,
                     [&](int fd) { return result(mknodat(fd, name.c_str(), mode, device)); });
     }
 
-    int remove(const Who &who, const Handle &directory, const std::string &name, bool is_directory,
+    int remove(const User &who, const Handle &directory, const std::string &name, bool is_directory,
                Change &change) override {
         return changing(who, directory, change,
                         [&](int fd) { return result(unlinkat(fd, name.c_str(), is_directory ? AT_REMOVEDIR : 0)); });
     }
 
-    int rename(const Who &who, const Handle &from, const std::string &name, const Handle &to,
+    int rename(const User &who, const Handle &from, const std::string &name, const Handle &to,
                const std::string &new_name, Change &from_change, Change &to_change, bool &) override {
         return changing(who, from, from_change, [&](int old) {
             // Other threads have to find the file right after the renaming.
@@ -128,7 +129,7 @@ class Local : public Source {
         });
     }
 
-    int link(const Who &who, const Handle &handle, const Handle &directory, const std::string &name,
+    int link(const User &who, const Handle &handle, const Handle &directory, const std::string &name,
              std::optional<Attr> &attr, Change &change, bool &) override {
         Made made;
         int error = with(who, handle, [&](int file, const Attr &) {
@@ -140,7 +141,7 @@ class Local : public Source {
         return error;
     }
 
-    int list(const Who &who, const Handle &directory, std::vector<Listed> &listed, std::optional<Attr> &attr,
+    int list(const User &who, const Handle &directory, std::vector<Listed> &listed, std::optional<Attr> &attr,
              Patience) override {
         return with(who, directory, [&](int fd, const Attr &now) {
             attr = now;
@@ -158,7 +159,7 @@ class Local : public Source {
         });
     }
 
-    int statfs(const Who &, const Handle &, struct statvfs &found, Patience) override {
+    int statfs(const User &, const Handle &, struct statvfs &found, Patience) override {
         return result(fstatvfs(top_.fd, &found));
     }
 
@@ -170,12 +171,12 @@ class Local : public Source {
     static int result(ssize_t returned) { return returned < 0 ? errno : 0; }
     static std::string path_to(int fd) { return "/proc/self/fd/" + std::to_string(fd); }
 
-    static timespec time_of(Wish::When when, const Time &time) {
-        return {time_t(time.s), when == Wish::KEEP ? UTIME_OMIT : when == Wish::NOW ? UTIME_NOW : long(time.ns)};
+    static timespec time_of(NewAttr::When when, const Time &time) {
+        return {time_t(time.s), when == NewAttr::KEEP ? UTIME_OMIT : when == NewAttr::NOW ? UTIME_NOW : long(time.ns)};
     }
 
     // For this thread only. The C library's setgroups would change all threads.
-    static bool become(const Who &who) {
+    static bool become(const User &who) {
         thread_local bool has_own_umask = unshare(CLONE_FS) == 0;
         if (has_own_umask) umask(0);  // the kernel has applied the program's
         setfsgid(who.gid);
@@ -185,7 +186,7 @@ class Local : public Source {
 
     // As on an NFS server, the owner may use a file whatever its mode is: programs create read-only files and fill
     // them.
-    static int reopen(const Who &who, int fd, int flags) {
+    static int reopen(const User &who, int fd, int flags) {
         int opened = open(path_to(fd).c_str(), flags | O_CLOEXEC);
         struct stat file{};
         if (opened >= 0 || errno != EACCES || fstat(fd, &file) || file.st_uid != who.uid) return opened;
@@ -257,21 +258,21 @@ class Local : public Source {
         return -1;
     }
 
-    int with(const Who &who, const Handle &handle, const std::function<int(int, const Attr &)> &deed) {
+    int with(const User &who, const Handle &handle, const std::function<int(int, const Attr &)> &action) {
         calls_++;
         int error = EPERM, steps_left = STEPS_MAX;
         if (become(who)) {
             Made made;
             Descriptor found(find(handle, made, steps_left));
-            error = found.error ? found.error : deed(found.fd, *made.attr);
+            error = found.error ? found.error : action(found.fd, *made.attr);
         }
-        become(Who{});
+        become(User{});
         return error;
     }
 
-    int changing(const Who &who, const Handle &handle, Change &change, const std::function<int(int)> &deed) {
+    int changing(const User &who, const Handle &handle, Change &change, const std::function<int(int)> &action) {
         return with(who, handle, [&](int fd, const Attr &before) {
-            int error = deed(fd);
+            int error = action(fd);
             Made made;
             examine(fd, "", made);
             change = {before.version(), made.attr};
@@ -279,10 +280,10 @@ class Local : public Source {
         });
     }
 
-    int make(const Who &who, const Handle &directory, const std::string &name, Made &made, Change &change,
-             const std::function<int(int)> &deed) {
+    int make(const User &who, const Handle &directory, const std::string &name, Made &made, Change &change,
+             const std::function<int(int)> &action) {
         return changing(who, directory, change, [&](int fd) {
-            int error = deed(fd);
+            int error = action(fd);
             return error ? error : enter(directory, fd, name, made);
         });
     }

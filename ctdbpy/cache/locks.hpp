@@ -18,7 +18,7 @@ class Locks {
   public:
     // `id` stands for a process, or for an open file with flock(2). `file` is the open file that is used.
     struct Owner {
-        Who who;
+        User who;
         uint64_t id, file;
     };
 
@@ -203,7 +203,7 @@ class Locks {
     // Renews the locks of an owner, or frees them if it has closed the file. Returns whether the server has done it.
     bool look_after(const HolderPtr &holder) {
         std::lock_guard lock(holder->mutex);
-        const Who &who = holder->owner.who;
+        const User &who = holder->owner.who;
         if (!holder->is_open) {
             bool may_hold = holder->may_hold_more || !holder->ranges.empty();
             int error = may_hold ? nlm_.unlock(who, holder->handle, holder->number, {}) : 0;

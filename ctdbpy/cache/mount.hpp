@@ -133,13 +133,13 @@ class Mount {
     // The files and directories in a directory. For a file, it is the one item, without a name.
     int list(const std::string &path, std::vector<Item> &items) {
         NodePtr node;
-        Who who;
+        User who;
         if (int error = resolve(path, node, who)) return error;
         std::unique_lock lock(core_.mutex);
         if (node->attr.is_file()) items.push_back({"", false, node->attr.size});
         if (!node->attr.is_directory()) return 0;
         lock.unlock();
-        if (int error = all_.listings.list(node, who, Patience::FORGOING)) return error;
+        if (int error = all_.listings.list(node, who, Patience::UNLESS_CUT)) return error;
         lock.lock();
         if (!node->directory) return EAGAIN;
         for (const auto &[place, entry] : node->directory->entries) {
@@ -154,7 +154,7 @@ class Mount {
     // Brings a part of a file to the disk. With a `pin_round`, the file stays there.
     int fetch(const std::string &path, uint64_t offset, uint64_t count, uint64_t pin_round) {
         NodePtr node;
-        Who who;
+        User who;
         if (int error = resolve(path, node, who); error || node->draft) return error;
         if (pin_round && !offset) core_.store.pin(node->handle, pin_round);
         return all_.chunks.fetch_part(node, who, offset, count);
@@ -165,7 +165,7 @@ class Mount {
     // Forgets the content of a file, or the names in a directory.
     int drop(const std::string &path) {
         NodePtr node;
-        Who who;
+        User who;
         if (int error = resolve(path, node, who); error || node->draft) return error;
         std::lock_guard lock(core_.mutex);
         if (node->is_busy()) return EBUSY;
@@ -181,7 +181,7 @@ class Mount {
     static constexpr double UNSAVED_S_MAX = 30;
 
     // Each directory and file is read as its owner, because most servers do not trust root.
-    int resolve(const std::string &path, NodePtr &node, Who &who) {
+    int resolve(const std::string &path, NodePtr &node, User &who) {
         sends_once = true;
         std::unique_lock lock(core_.mutex);
         node = core_.find(Core::ROOT);
@@ -212,7 +212,7 @@ class Mount {
             bytes.copy(reinterpret_cast<char *>(&attr), sizeof attr);
         }
         double asked_s = now_s();
-        int error = core_.source->getattr(Who{}, handle, attr, Patience::FORGOING);
+        int error = core_.source->getattr(User{}, handle, attr, Patience::UNLESS_CUT);
         if (error && !attr.type) throw std::runtime_error("cannot mount '" + name + "': " + strerror(error));
         core_.store.set_fact("handle " + name, handle);
         core_.store.set_fact("attributes " + name, std::string(reinterpret_cast<char *>(&attr), sizeof attr));

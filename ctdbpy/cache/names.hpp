@@ -17,7 +17,7 @@ class Names {
     }
 
     // Returns 0 also if the name does not exist.
-    int lookup(const NodePtr &parent, const std::string &name, const Who &who, Found &found) {
+    int lookup(const NodePtr &parent, const std::string &name, const User &who, Found &found) {
         if (recall(parent, name, found)) return 0;
         std::unique_lock lock(core_.mutex);
         // The whole directory is read as soon as single questions have cost as much.
@@ -28,12 +28,12 @@ class Names {
         if (!is_worthwhile) listings_.list_later(parent, who);
         lock.unlock();
         if (is_worthwhile) {
-            if (listings_.list(parent, who, Patience::FORGOING, !is_cheap) == EINTR) return EINTR;
+            if (listings_.list(parent, who, Patience::UNLESS_CUT, !is_cheap) == EINTR) return EINTR;
             if (recall(parent, name, found)) return 0;
         }
-        int error = ask(parent, name, who, found, Patience::FORGOING);
+        int error = ask(parent, name, who, found, Patience::UNLESS_CUT);
         if (error != EHOSTDOWN) return error;
-        listings_.list(parent, who, Patience::FORGOING);  // from the disk
+        listings_.list(parent, who, Patience::UNLESS_CUT);  // from the disk
         lock.lock();
         if (find(parent, name, found)) {
             core_.counters.stale_answers++;
@@ -44,14 +44,14 @@ class Names {
     }
 
     // Makes sure that the node's attributes can be trusted, unless the line is cut.
-    int getattr(const NodePtr &node, const Who &who) {
+    int getattr(const NodePtr &node, const User &who) {
         std::unique_lock lock(core_.mutex);
         if (is_fresh(*node)) return 0;
         bool is_known = node->asked_s != 0;
         lock.unlock();
         double asked_s = now_s();
         Attr attr;
-        int error = core_.source->getattr(who, node->handle, attr, is_known ? Patience::FORGOING : Patience::NEEDED);
+        int error = core_.source->getattr(who, node->handle, attr, is_known ? Patience::UNLESS_CUT : Patience::NEEDED);
         lock.lock();
         if (!error) core_.note(*node, attr, asked_s);
         if (error == ESTALE) core_.doubt_name(*node);
@@ -88,45 +88,51 @@ class Names {
     }
 
     // `flags` as in open(2): O_EXCL and O_TRUNC count.
-    int create(const NodePtr &parent, const std::string &name, const Who &who, mode_t mode, int flags, Found &found) {
+    int create(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, int flags, Found &found) {
         bool is_exclusive = flags & O_EXCL;
         std::optional<uint64_t> verifier;
         if (is_exclusive) verifier = std::hash<double>()(now_s()) ^ uint64_t(getpid()) << 32 ^ core_.next_id;
-        Wish wish{.mode = mode & 07777};
-        if (flags & O_TRUNC) wish.size = 0;
-        int error = make(parent, name, who, found, wish, [&](Made &made, Change &change) {
-            return core_.source->create(who, parent->handle, name, wish, verifier, made, change);
+        if (verifier) *verifier &= 0x7fffffff7fffffff;  // the server stores it as two times, which may be signed
+        NewAttr wanted{.mode = mode & 07777};
+        if (flags & O_TRUNC) wanted.size = 0;
+        int error = make(parent, name, who, found, wanted, [&](Made &made, Change &change) {
+            return core_.source->create(who, parent->handle, name, wanted, verifier, made, change);
         });
         if (error || !is_exclusive) return error;
-        wish.size.reset();
-        wish.set_atime = wish.set_mtime = Wish::NOW;  // the server keeps the verifier there
-        return setattr(found.node, who, wish);
+        wanted.size.reset();
+        wanted.set_atime = wanted.set_mtime = NewAttr::NOW;  // the server keeps the verifier there
+        return setattr(found.node, who, wanted);
     }
 
-    int mkdir(const NodePtr &parent, const std::string &name, const Who &who, mode_t mode, Found &found) {
-        Wish wish{.mode = mode & 07777};
-        return make(parent, name, who, found, wish, [&](Made &made, Change &change) {
-            return core_.source->mkdir(who, parent->handle, name, wish, made, change);
+    int mkdir(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, Found &found) {
+        NewAttr wanted{.mode = mode & 07777};
+        return make(parent, name, who, found, wanted, [&](Made &made, Change &change) {
+            return core_.source->mkdir(who, parent->handle, name, wanted, made, change);
         });
     }
 
-    int mknod(const NodePtr &parent, const std::string &name, const Who &who, mode_t mode, dev_t device,
+    int mknod(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, dev_t device,
               Found &found) {
         if (S_ISREG(mode)) return create(parent, name, who, mode, O_EXCL, found);
-        Wish wish{.mode = mode & 07777};
-        return make(parent, name, who, found, wish, [&](Made &made, Change &change) {
-            return core_.source->mknod(who, parent->handle, name, mode, device, wish, made, change);
+        NewAttr wanted{.mode = mode & 07777};
+        return make(parent, name, who, found, wanted, [&](Made &made, Change &change) {
+            return core_.source->mknod(who, parent->handle, name, mode, device, wanted, made, change);
         });
     }
 
-    int symlink(const NodePtr &parent, const std::string &name, const Who &who, const std::string &target,
+    int symlink(const NodePtr &parent, const std::string &name, const User &who, const std::string &target,
                 Found &found) {
-        return make(parent, name, who, found, Wish{}, [&](Made &made, Change &change) {
-            return core_.source->symlink(who, parent->handle, name, target, made, change);
+        return make(parent, name, who, found, NewAttr{}, [&](Made &made, Change &change) {
+            int error = core_.source->symlink(who, parent->handle, name, target, made, change);
+            if (error != EALREADY) return error;
+            std::string present;  // programs use links as locks, with the holder as the target
+            error = core_.source->lookup(who, parent->handle, name, made);
+            if (!error) error = core_.source->readlink(who, made.handle, present);
+            return !error && present == target ? 0 : EEXIST;
         });
     }
 
-    int readlink(const NodePtr &node, const Who &who, std::string &target) {
+    int readlink(const NodePtr &node, const User &who, std::string &target) {
         {
             std::lock_guard lock(core_.mutex);
             if (node->target) {  // the target of a link never changes
@@ -144,7 +150,7 @@ class Names {
         return error;
     }
 
-    int link(const NodePtr &node, const NodePtr &parent, const std::string &name, const Who &who, Found &found) {
+    int link(const NodePtr &node, const NodePtr &parent, const std::string &name, const User &who, Found &found) {
         Change change;
         std::optional<Attr> attr;
         bool was_repeated = false;
@@ -162,10 +168,10 @@ class Names {
         return 0;
     }
 
-    int remove(const NodePtr &parent, const std::string &name, const Who &who, bool is_directory) {
+    int remove(const NodePtr &parent, const std::string &name, const User &who, bool is_directory) {
         if (!is_directory) {
             int error = 0;
-            if (hide_if_open(parent, name, who, error)) return error;
+            if (hide_if_open(parent, name, who, false, error)) return error;
         }
         Change change;
         double asked_s = begin_change({parent});
@@ -177,11 +183,11 @@ class Names {
     }
 
     int rename(const NodePtr &from, const std::string &name, const NodePtr &to, const std::string &new_name,
-               const Who &who) {
+               const User &who) {
         int error = 0;
         NodePtr node = known(from, name);
         NodePtr replaced = known(to, new_name);
-        if (node != replaced) hide_if_open(to, new_name, who, error);
+        if (node != replaced) hide_if_open(to, new_name, who, true, error);
         if (error) return error;
         Change from_change, to_change;
         bool was_repeated = false;
@@ -207,10 +213,10 @@ class Names {
         return 0;
     }
 
-    int setattr(const NodePtr &node, const Who &who, const Wish &wish) {
+    int setattr(const NodePtr &node, const User &who, const NewAttr &wanted) {
         Change change;
         double asked_s = begin_change({node});
-        int error = core_.source->setattr(who, node->handle, wish, change);
+        int error = core_.source->setattr(who, node->handle, wanted, change);
         std::lock_guard lock(core_.mutex);
         core_.note_own(*node, change, asked_s);
         if (error == ESTALE) core_.doubt_name(*node);
@@ -218,7 +224,7 @@ class Names {
     }
 
     // For a file that was removed while a program had it open: its last closer removes it at the server.
-    void remove_hidden(const NodePtr &node, const Who &who) {
+    void remove_hidden(const NodePtr &node, const User &who) {
         std::optional<std::pair<NodePtr, std::string>> hidden;
         {
             std::lock_guard lock(core_.mutex);
@@ -259,13 +265,13 @@ class Names {
             core_.housework.add([this, node] { core_.store.forget(node->handle); });
     }
 
-    bool is_same(const NodePtr &parent, const std::string &name, const Who &who, const Node &node) {
+    bool is_same(const NodePtr &parent, const std::string &name, const User &who, const Node &node) {
         Made made;
         return core_.source->lookup(who, parent->handle, name, made) == 0 && made.handle == node.handle;
     }
 
     // Asks the server for one name.
-    int ask(const NodePtr &parent, const std::string &name, const Who &who, Found &found, Patience patience) {
+    int ask(const NodePtr &parent, const std::string &name, const User &who, Found &found, Patience patience) {
         double asked_s = now_s();
         Made made;
         int error = core_.source->lookup(who, parent->handle, name, made, patience);
@@ -285,19 +291,19 @@ class Names {
         return 0;
     }
 
-    template <class Deed>
-    int make(const NodePtr &parent, const std::string &name, const Who &who, Found &found, const Wish &wish,
-             const Deed &deed) {
+    template <class Action>
+    int make(const NodePtr &parent, const std::string &name, const User &who, Found &found, const NewAttr &wanted,
+             const Action &action) {
         Made made;
         Change change;
         double asked_s = begin_change({parent});
-        int error = deed(made, change);
+        int error = action(made, change);
         if (error == EALREADY) {
-            // It exists, perhaps by the first sending. Another client's would hardly have the same owner and mode,
-            // and be as young.
+            // The call was repeated, and the name exists. NFS cannot tell who made it, so owner, mode and times decide.
+            // The server may map root to another user, and add the parent's set-group-ID bit.
             error = core_.source->lookup(who, parent->handle, name, made);
-            bool is_ours = !error && made.attr && made.attr->uid == who.uid && made.attr->nlink <= 2 &&
-                           (!wish.mode || (made.attr->mode & 07777) == *wish.mode) &&
+            bool is_ours = !error && made.attr && (!who.uid || made.attr->uid == who.uid) && made.attr->nlink <= 2 &&
+                           (!wanted.mode || (made.attr->mode & 0777) == (*wanted.mode & 0777)) &&
                            made.attr->ctime == made.attr->mtime;
             if (!is_ours) error = EEXIST;
         }
@@ -324,7 +330,8 @@ class Names {
     }
 
     // An open file keeps its content until it is closed: it gets another name now, and is removed later.
-    bool hide_if_open(const NodePtr &parent, const std::string &name, const Who &who, int &error) {
+    // `keeps_name`: for the target of a rename, which may still fail, and which other computers must find all the time.
+    bool hide_if_open(const NodePtr &parent, const std::string &name, const User &who, bool keeps_name, int &error) {
         NodePtr node = known(parent, name);
         {
             std::lock_guard lock(core_.mutex);
@@ -334,7 +341,13 @@ class Names {
         char hidden[40];
         snprintf(hidden, sizeof hidden, ".nfs%016llx%08llx", (unsigned long long)node->attr.fileid,
                  (unsigned long long)node->id);
-        error = rename(parent, name, parent, hidden, who);
+        Found found;
+        error = keeps_name ? link(node, parent, hidden, who, found) : EOPNOTSUPP;
+        if (error == ESTALE || error == ENOENT) {  // another computer has removed it
+            error = 0;
+            return false;
+        }
+        if (error && error != EHOSTDOWN && error != EINTR) error = rename(parent, name, parent, hidden, who);
         if (error) return true;
         std::unique_lock lock(core_.mutex);
         node->hidden = {parent, hidden};

@@ -57,7 +57,7 @@ class News {
     }
 
     void recheck(Node &node) {
-        if (node.is_busy()) return;  // the end of its writes looks at the news
+        if (node.is_busy()) return;  // `settle_if_done` checks the news after the last write
         bool is_large =
             node.attr.is_directory() && (!node.directory || node.directory->entries.size() > Core::FEW_NAMES);
         if (is_large || core_.checkers.waiting() > WAITING_MAX) core_.doubt(node);
@@ -74,12 +74,12 @@ class News {
     // Returns whether the server has answered. Releases the lock meanwhile.
     bool ask(std::unique_lock<std::mutex> &lock, const NodePtr &node) {
         bool is_listed = node->directory != nullptr;
-        Who who = is_listed ? node->directory->reader : Who{};
+        User who = is_listed ? node->directory->reader : User{};
         double asked_s = now_s();
         Attr attr;
         lock.unlock();
-        int error = is_listed ? listings_.list(node, who, Patience::FORGOING, true)
-                              : core_.source->getattr(who, node->handle, attr, Patience::FORGOING);
+        int error = is_listed ? listings_.list(node, who, Patience::UNLESS_CUT, true)
+                              : core_.source->getattr(who, node->handle, attr, Patience::UNLESS_CUT);
         lock.lock();
         if (is_listed) return node->directory && node->directory->listed_s >= asked_s;
         if (!error) core_.note(*node, attr, asked_s);

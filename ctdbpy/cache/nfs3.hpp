@@ -6,7 +6,7 @@
 
 namespace ctdbpy_cache {
 
-// One answer: its call is kept as long as what refers to its bytes.
+// One answer. It keeps its call, which owns the bytes that `reader` refers to.
 struct Reply {
     CallPtr call;
     Reader reader;
@@ -18,7 +18,7 @@ class Nfs : public Source {
     static constexpr uint32_t DIRECTORY_BYTES = 64 << 10;
 
     // Each connection gets a part of a small file. After a lost packet, TCP sends only a few in each round trip.
-    static size_t stripe_of(size_t length) { return std::max<size_t>(4096, (length / QUICK_LINKS + 4095) & ~4095ul); }
+    static size_t stripe_of(size_t length) { return std::max<size_t>(4096, (length / STRIPES + 4095) & ~4095ul); }
 
     Nfs(const std::string &host, uint16_t port, uint16_t mount_port, const std::string &path, double cut_after_s,
         bool fails_when_cut)
@@ -36,7 +36,7 @@ class Nfs : public Source {
                 {"repeated_calls", double(transport_.repeated())}};
     }
 
-    int getattr(const Who &who, const std::string &handle, Attr &attr,
+    int getattr(const User &who, const std::string &handle, Attr &attr,
                 Patience patience = Patience::NEEDED) override {
         Reply reply;
         int error = ask(1, who, Writer().opaque(handle), reply, 200, patience);
@@ -44,17 +44,17 @@ class Nfs : public Source {
         return end(reply, error);
     }
 
-    int setattr(const Who &who, const std::string &handle, const Wish &wish, Change &change) override {
+    int setattr(const User &who, const std::string &handle, const NewAttr &wanted, Change &change) override {
         Writer arguments;
         arguments.opaque(handle);
-        write_wish(arguments, wish);
+        write_new_attr(arguments, wanted);
         Reply reply;
         int error = ask(2, who, arguments.u32(0), reply, 200);
         change = read_change(reply.reader);
         return end(reply, error);
     }
 
-    int lookup(const Who &who, const std::string &directory, const std::string &name, Made &found,
+    int lookup(const User &who, const std::string &directory, const std::string &name, Made &found,
                Patience patience = Patience::NEEDED) override {
         Reply reply;
         int error = ask(3, who, Writer().opaque(directory).opaque(name), reply, 300, patience);
@@ -65,7 +65,7 @@ class Nfs : public Source {
         return end(reply, error);
     }
 
-    int readlink(const Who &who, const std::string &handle, std::string &target) override {
+    int readlink(const User &who, const std::string &handle, std::string &target) override {
         Reply reply;
         int error = ask(5, who, Writer().opaque(handle), reply, 300);
         read_optional_attr(reply.reader);
@@ -73,7 +73,7 @@ class Nfs : public Source {
         return end(reply, error);
     }
 
-    int read(const Who &who, const std::string &handle, uint64_t offset, size_t count, bool in_stripes,
+    int read(const User &who, const std::string &handle, uint64_t offset, size_t count, bool in_stripes,
              std::string &bytes, Attr &attr) override {
         size_t stripe = in_stripes ? stripe_of(count) : std::min<size_t>(count, 1 << 20);
         auto length_at = [&](size_t at) { return uint32_t(std::min(stripe - at % stripe, count - at)); };
@@ -101,9 +101,10 @@ class Nfs : public Source {
         return error;
     }
 
-    int write(const Who &who, const std::string &handle, uint64_t offset, std::string_view bytes, bool in_stripes,
+    int write(const User &who, const std::string &handle, uint64_t offset, std::string_view bytes, bool in_stripes,
               std::vector<Change> &changes) override {
         size_t stripe = in_stripes ? stripe_of(bytes.size()) : bytes.size();
+        if (int error = limit_write(who, handle, stripe)) return error;
         std::vector<std::pair<size_t, CallPtr>> begun;
         for (size_t at = 0; at < bytes.size(); at += stripe)
             begun.emplace_back(at, begin(7, who, write_arguments(handle, offset + at, bytes.substr(at, stripe)), 200));
@@ -129,45 +130,47 @@ class Nfs : public Source {
         return first_error;
     }
 
-    int create(const Who &who, const std::string &directory, const std::string &name, const Wish &wish,
+    int create(const User &who, const std::string &directory, const std::string &name, const NewAttr &wanted,
                const std::optional<uint64_t> &verifier, Made &made, Change &change) override {
         Writer arguments;
         arguments.opaque(directory).opaque(name).u32(verifier ? 2 : 0);
         if (verifier)
             arguments.u64(*verifier);
         else
-            write_wish(arguments, wish);
-        return make(8, who, arguments, made, change);
+            write_new_attr(arguments, wanted);
+        int error = make(8, who, arguments, made, change);
+        // The server recognises a repeated call by its verifier. So this file is another client's, perhaps its lock.
+        return error == EALREADY ? EEXIST : error;
     }
 
-    int mkdir(const Who &who, const std::string &directory, const std::string &name, const Wish &wish, Made &made,
+    int mkdir(const User &who, const std::string &directory, const std::string &name, const NewAttr &wanted, Made &made,
               Change &change) override {
         Writer arguments;
         arguments.opaque(directory).opaque(name);
-        write_wish(arguments, wish);
+        write_new_attr(arguments, wanted);
         return make(9, who, arguments, made, change);
     }
 
-    int symlink(const Who &who, const std::string &directory, const std::string &name, const std::string &target,
+    int symlink(const User &who, const std::string &directory, const std::string &name, const std::string &target,
                 Made &made, Change &change) override {
         Writer arguments;
         arguments.opaque(directory).opaque(name);
-        write_wish(arguments, Wish{.mode = 0777});
+        write_new_attr(arguments, NewAttr{.mode = 0777});
         return make(10, who, arguments.opaque(target), made, change);
     }
 
-    int mknod(const Who &who, const std::string &directory, const std::string &name, mode_t mode, dev_t device,
-              const Wish &wish, Made &made, Change &change) override {
+    int mknod(const User &who, const std::string &directory, const std::string &name, mode_t mode, dev_t device,
+              const NewAttr &wanted, Made &made, Change &change) override {
         bool is_device = S_ISCHR(mode) || S_ISBLK(mode);
         Writer arguments;
         arguments.opaque(directory).opaque(name);
         arguments.u32(S_ISBLK(mode) ? 3 : S_ISCHR(mode) ? 4 : S_ISSOCK(mode) ? 6 : 7);
-        write_wish(arguments, wish);
+        write_new_attr(arguments, wanted);
         if (is_device) arguments.u32(major(device)).u32(minor(device));
         return make(11, who, arguments, made, change);
     }
 
-    int remove(const Who &who, const std::string &directory, const std::string &name, bool is_directory,
+    int remove(const User &who, const std::string &directory, const std::string &name, bool is_directory,
                Change &change) override {
         Reply reply;
         int error = ask(is_directory ? 13 : 12, who, Writer().opaque(directory).opaque(name), reply, 200);
@@ -177,7 +180,7 @@ class Nfs : public Source {
         return end(reply, error);
     }
 
-    int rename(const Who &who, const std::string &from, const std::string &name, const std::string &to,
+    int rename(const User &who, const std::string &from, const std::string &name, const std::string &to,
                const std::string &new_name, Change &from_change, Change &to_change, bool &was_repeated) override {
         Reply reply;
         int error = ask(14, who, Writer().opaque(from).opaque(name).opaque(to).opaque(new_name), reply, 300);
@@ -187,7 +190,7 @@ class Nfs : public Source {
         return end(reply, error);
     }
 
-    int link(const Who &who, const std::string &handle, const std::string &directory, const std::string &name,
+    int link(const User &who, const std::string &handle, const std::string &directory, const std::string &name,
              std::optional<Attr> &attr, Change &change, bool &was_repeated) override {
         Reply reply;
         int error = ask(15, who, Writer().opaque(handle).opaque(directory).opaque(name), reply, 300);
@@ -197,7 +200,7 @@ class Nfs : public Source {
         return end(reply, error);
     }
 
-    int list(const Who &who, const std::string &directory, std::vector<Listed> &listed, std::optional<Attr> &attr,
+    int list(const User &who, const std::string &directory, std::vector<Listed> &listed, std::optional<Attr> &attr,
              Patience patience) override {
         uint64_t cookie = 0;
         std::string verifier(8, '\0');
@@ -228,7 +231,7 @@ class Nfs : public Source {
         }
     }
 
-    int statfs(const Who &who, const std::string &handle, struct statvfs &found, Patience patience) override {
+    int statfs(const User &who, const std::string &handle, struct statvfs &found, Patience patience) override {
         static constexpr uint64_t BLOCK = 4096;
         Reply reply;
         int error = ask(18, who, Writer().opaque(handle), reply, 200, patience);
@@ -252,7 +255,7 @@ class Nfs : public Source {
         auto call = [&](uint16_t port, uint32_t program, uint32_t version, uint32_t procedure,
                         const Writer &arguments) {
             Transport transport(host, port, 1, 0, limit_s);
-            CallPtr asked = transport.start(Kind::QUESTION, program, version, procedure, Who{}, arguments.bytes, 0);
+            CallPtr asked = transport.start(Kind::QUESTION, program, version, procedure, User{}, arguments.bytes, 0);
             int error = transport.finish(asked, true);
             if (error)
                 throw std::runtime_error("cannot mount '" + host + ":" + path + "': port " + std::to_string(port) +
@@ -277,7 +280,7 @@ class Nfs : public Source {
 
   private:
     static constexpr uint32_t PROGRAM = 100003;
-    static constexpr size_t QUICK_LINKS = 16;
+    static constexpr size_t STRIPES = 16, QUICK_LINKS = STRIPES + 4;  // some are recovering from a lost packet
 
     static Kind kind_of(uint32_t procedure, size_t bytes) {
         bool is_question = procedure <= 6 && procedure != 2;  // up to READ, but SETATTR
@@ -285,7 +288,7 @@ class Nfs : public Source {
         return bytes > 32 << 10 ? Kind::LONG : is_question ? Kind::QUESTION : Kind::CHANGE;
     }
 
-    CallPtr begin(uint32_t procedure, const Who &who, const Writer &arguments, size_t weight) {
+    CallPtr begin(uint32_t procedure, const User &who, const Writer &arguments, size_t weight) {
         Kind kind = kind_of(procedure, arguments.bytes.size() + (procedure == 6 ? weight : 0));
         return transport_.start(kind, PROGRAM, 3, procedure, who, arguments.bytes, weight, gives_up());
     }
@@ -293,13 +296,13 @@ class Nfs : public Source {
     bool gives_up() const { return fails_when_cut_ || sends_once; }
 
     // `begun`: the call, if it is under way already. Its arguments are needed again if the server says "later".
-    int ask(uint32_t procedure, const Who &who, const Writer &arguments, Reply &reply, size_t weight,
+    int ask(uint32_t procedure, const User &who, const Writer &arguments, Reply &reply, size_t weight,
             Patience patience = Patience::NEEDED, CallPtr begun = nullptr) {
         static constexpr uint32_t TRY_LATER = 10008;
         for (int pause_ms = 100;; pause_ms = std::min(2 * pause_ms, 2000)) {
-            if (patience == Patience::FORGOING && is_cut()) return EHOSTDOWN;
+            if (patience == Patience::UNLESS_CUT && is_cut()) return EHOSTDOWN;
             reply.call = begun ? begun : begin(procedure, who, arguments, weight);
-            int error = transport_.finish(reply.call, patience == Patience::FORGOING || gives_up());
+            int error = transport_.finish(reply.call, patience == Patience::UNLESS_CUT || gives_up());
             if (error) return error;
             reply.reader = Reader(reply.call->answer());
             uint32_t status = reply.reader.u32();
@@ -308,6 +311,23 @@ class Nfs : public Source {
             if (program_was_killed && program_was_killed()) return EINTR;
             begun = nullptr;
         }
+    }
+
+    // Shortens `length` to what the server takes in one WRITE. It may refuse a longer one, or close the connection.
+    int limit_write(const User &who, const Handle &handle, size_t &length) {
+        static constexpr uint32_t ALWAYS_TAKEN = 8192;
+        if (length <= ALWAYS_TAKEN) return 0;
+        if (!write_bytes_max_) {
+            Reply reply;
+            int error = ask(19, who, Writer().opaque(handle), reply, 200);
+            read_optional_attr(reply.reader);
+            reply.reader.fixed(12);  // the limits for READ
+            uint32_t most = reply.reader.u32();
+            if ((error = end(reply, error))) return error;
+            write_bytes_max_ = std::max(most, ALWAYS_TAKEN);
+        }
+        length = std::min<size_t>(length, write_bytes_max_);
+        return 0;
     }
 
     static Writer write_arguments(const std::string &handle, uint64_t offset, std::string_view bytes) {
@@ -320,7 +340,7 @@ class Nfs : public Source {
 
     static int end(const Reply &reply, int error) { return error ? error : reply.reader.is_whole() ? 0 : EBADMSG; }
 
-    int make(uint32_t procedure, const Who &who, const Writer &arguments, Made &made, Change &change) {
+    int make(uint32_t procedure, const User &who, const Writer &arguments, Made &made, Change &change) {
         Reply reply;
         int error = ask(procedure, who, arguments, reply, 400);
         if (!error) {
@@ -386,22 +406,24 @@ class Nfs : public Source {
         return change;
     }
 
-    static void write_wish(Writer &writer, const Wish &wish) {
-        for (const auto &field : {wish.mode, wish.uid, wish.gid}) {
+    static void write_new_attr(Writer &writer, const NewAttr &wanted) {
+        for (const auto &field : {wanted.mode, wanted.uid, wanted.gid}) {
             writer.u32(field.has_value());
             if (field) writer.u32(*field);
         }
-        writer.u32(wish.size.has_value());
-        if (wish.size) writer.u64(*wish.size);
-        for (auto [when, time] : {std::pair(wish.set_atime, wish.atime), std::pair(wish.set_mtime, wish.mtime)}) {
+        writer.u32(wanted.size.has_value());
+        if (wanted.size) writer.u64(*wanted.size);
+        for (auto [when, time] :
+             {std::pair(wanted.set_atime, wanted.atime), std::pair(wanted.set_mtime, wanted.mtime)}) {
             writer.u32(when);
-            if (when == Wish::GIVEN) writer.u32(time.s).u32(time.ns);
+            if (when == NewAttr::GIVEN) writer.u32(time.s).u32(time.ns);
         }
     }
 
     Transport transport_;
     const std::function<Handle()> mount_;
     const bool fails_when_cut_;
+    std::atomic<uint32_t> write_bytes_max_ = 0;
 };
 
 }  // namespace ctdbpy_cache

@@ -18,18 +18,18 @@ class Nlm {
   public:
     Nlm(const std::string &host, double cut_after_s) : host_(host), cut_after_s_(cut_after_s) {}
 
-    int lock(const Who &who, const Handle &handle, uint32_t owner, const Range &range, bool is_reclaim) {
+    int lock(const User &who, const Handle &handle, uint32_t owner, const Range &range, bool is_reclaim) {
         Writer arguments;
         arguments.opaque("ctdb").u32(0).u32(range.is_exclusive).fixed(describe(handle, owner, range));
         return ask(2, who, arguments.u32(is_reclaim).u32(1));
     }
 
-    int unlock(const Who &who, const Handle &handle, uint32_t owner, const Range &range) {
+    int unlock(const User &who, const Handle &handle, uint32_t owner, const Range &range) {
         return ask(4, who, Writer().opaque("ctdb").fixed(describe(handle, owner, range)));
     }
 
     // With EAGAIN, `range` is the lock that is in the way.
-    int test(const Who &who, const Handle &handle, uint32_t owner, Range &range) {
+    int test(const User &who, const Handle &handle, uint32_t owner, Range &range) {
         return ask(1, who, Writer().opaque("ctdb").u32(range.is_exclusive).fixed(describe(handle, owner, range)),
                    &range);
     }
@@ -60,7 +60,7 @@ class Nlm {
                 Transport mapper(host_, 111, 1, 0, cut_after_s_);
                 Writer question;
                 question.u32(PROGRAM).u32(4).u32(IPPROTO_TCP).u32(0);
-                CallPtr call = mapper.start(Kind::CHANGE, 100000, 2, 3, Who{}, question.bytes, 0);
+                CallPtr call = mapper.start(Kind::CHANGE, 100000, 2, 3, User{}, question.bytes, 0);
                 uint32_t port = mapper.finish(call, true) ? 0 : Reader(call->answer()).u32();
                 if (port) transport_ = std::make_shared<Transport>(host_, uint16_t(port), 1, 0, cut_after_s_);
             }
@@ -71,7 +71,7 @@ class Nlm {
         return transport ? 0 : was_found_ ? EHOSTDOWN : ENOLCK;
     }
 
-    int ask(uint32_t procedure, const Who &who, const Writer &arguments, Range *holder = nullptr) {
+    int ask(uint32_t procedure, const User &who, const Writer &arguments, Range *holder = nullptr) {
         enum { GRANTED = 0, DENIED = 1, GRACE_PERIOD = 4, STALE_HANDLE = 7 };
         std::shared_ptr<Transport> transport;
         if (int error = connect(transport)) return error;

@@ -40,7 +40,7 @@ struct Directory {
     std::optional<Version> version;  // of the directory that has exactly these entries
     Check check;
     double listed_s = 0;
-    Who reader;  // a user who may read it
+    User reader;  // a user who may read it
     uint64_t round = 0, next_place = FIRST_PLACE;
 
     Entry *find(std::string_view name) {
@@ -77,13 +77,14 @@ struct Piece {
 
 // Written by programs here, and not yet at the main site.
 struct Writing {
-    Who who;
+    User who;
     std::deque<Piece> queue;
     std::vector<std::pair<uint64_t, uint64_t>> under_way;
     std::vector<Change> changes;
     Version began;
     double began_s = 0;
-    int error = 0;
+    int error = 0;            // for the next write, close or fsync
+    bool has_failed = false;  // since `began`
     double since_s = 0;
     unsigned storing = 0;  // writes that go into the cache's own file now
     bool is_busy() const { return !queue.empty() || !under_way.empty() || storing; }
@@ -105,6 +106,8 @@ struct Inode {
     bool is_live = false;  // written or locked here since it was opened: its readers see changes, as on a local disk
     bool is_attr_shown = false;  // the kernel may be using attributes that it has got
     bool is_written_through = false;
+    uint64_t failed_writes = 0;  // each open file remembers how many of them it has reported
+    int write_error = 0;         // of the last one
     Pages pages = CURRENT;
     Sample first, last;  // from the lowest and the highest offset
     double read_s = 0;

@@ -49,7 +49,7 @@ struct Call {
     uint32_t xid = 0;
     size_t weight = 0;
     size_t link = 0;
-    double began_s = 0, again_s = 0;
+    double began_s = 0, again_s = 0, chase_s = 0;
     int error = 0;
     bool is_done = false, was_sent = false, was_repeated = false, is_abandoned = false;
     bool is_once = sends_once;
@@ -104,7 +104,7 @@ class Transport {
     }
 
     // `weight`: about how many bytes come back. It helps to spread calls over the connections.
-    CallPtr start(Kind kind, uint32_t program, uint32_t version, uint32_t procedure, const Who &who,
+    CallPtr start(Kind kind, uint32_t program, uint32_t version, uint32_t procedure, const User &who,
                   std::string_view arguments, size_t weight, bool gives_up_when_cut = false) {
         auto call = std::make_shared<Call>();
         std::lock_guard lock(mutex_);
@@ -118,6 +118,7 @@ class Transport {
             call->error = EHOSTDOWN;
             return call;
         }
+        if (kind == Kind::CHANGE && quick_links_ > 1 && usual_s_ > FAR_S) call->chase_s = call->began_s + usual_s_ / 10;
         enqueue(call);
         calls_++;
         return call;
@@ -144,6 +145,8 @@ class Transport {
                         continue;
                     }
                 }
+                if (call->chase_s && call->chase_s <= now_s()) chase(*call);
+                if (call->chase_s) wait_s = std::min(wait_s, call->chase_s - now_s());
                 call->ended.wait_for(lock, std::chrono::duration<double>(wait_s));
                 if (call->is_done || !program_was_killed || wait_s < 0.25) continue;
                 lock.unlock();
@@ -170,7 +173,7 @@ class Transport {
         return is_cut_;
     }
 
-    // Since when nothing is heard while the line is cut, else 0.
+    // When the server last answered, if the line is cut. Otherwise 0.
     double cut_since_s() {
         std::lock_guard lock(mutex_);
         return is_cut_ ? heard_s_ : 0;
@@ -185,6 +188,7 @@ class Transport {
     static constexpr size_t REPLY_MAX = (1 << 20) + (64 << 10);
     static constexpr int LOOK_MS = 100;
     static constexpr double CONNECT_LIMIT_S = 3, PAUSE_S_MAX = 2, AGAIN_S_MIN = 0.05, ROUND = 20e3;
+    static constexpr double FAR_S = 0.02;  // on a shorter line, one more round trip does not matter
     enum State { CLOSED, CONNECTING, OPEN };
 
     struct Link {
@@ -203,9 +207,12 @@ class Transport {
         size_t have = 0, filled = 0;
         bool is_last = false;
         std::string body;
+
+        // An abandoned call has no load, but its lost packet would delay the next call.
+        size_t burden() const { return load + waiting.size(); }
     };
 
-    void write_request(Call &call, uint32_t program, uint32_t version, uint32_t procedure, const Who &who,
+    void write_request(Call &call, uint32_t program, uint32_t version, uint32_t procedure, const User &who,
                        std::string_view arguments) {
         static constexpr size_t GROUPS_MAX = 16;
         Writer head;
@@ -226,7 +233,7 @@ class Transport {
         call.request = std::move(head.bytes);
     }
 
-    // Nobody waits for this call any more, nor for its second.
+    // Notes that no thread waits for this call or its copy any more.
     void abandon(const CallPtr &call) {
         for (const CallPtr &each : {call, call->second}) {
             if (!each || each->is_done || each->is_abandoned) continue;
@@ -251,6 +258,17 @@ class Transport {
         asked_again_++;
     }
 
+    // A change must not be sent twice: a late copy could undo a newer change. But TCP notices a lost packet sooner if
+    // another one follows. So an empty call follows the changes that are under way, and its reply follows theirs.
+    void chase(Call &due) {
+        for (Link &link : links_) {
+            bool is_needed = false;
+            for (auto &[xid, call] : link.waiting) is_needed |= std::exchange(call->chase_s, 0) != 0;
+            if (is_needed) send_empty_call(link)->is_abandoned = true;
+        }
+        due.chase_s = 0;
+    }
+
     // Gives the call to the open connection with the least to do. The first ones are preferred: TCP sends faster on a
     // connection that was just used.
     void enqueue(const CallPtr &call) {
@@ -259,7 +277,7 @@ class Transport {
         size_t best = end, any = begin;
         for (size_t i = begin; i < end; i++) {
             if (links_[i].load < links_[any].load) any = i;
-            if (links_[i].state == OPEN && (best == end || links_[i].load < links_[best].load)) best = i;
+            if (links_[i].state == OPEN && (best == end || links_[i].burden() < links_[best].burden())) best = i;
         }
         if (links_[any].state == CLOSED) links_[any].is_wanted = true;
         bool is_open = best != end;
@@ -274,17 +292,31 @@ class Transport {
         if (must_open || pending_++ == 0) wake();
     }
 
-    static uint64_t acknowledged_on(const Link &link) {
+    static tcp_info info_of(const Link &link) {
         tcp_info info{};
         socklen_t length = sizeof info;
         getsockopt(link.fd, IPPROTO_TCP, TCP_INFO, &info, &length);
-        return info.tcpi_bytes_acked;
+        return info;
+    }
+
+    // A lost packet shrinks TCP's window, and small calls never make it grow again. Then a stripe of a write would take
+    // two round trips. So an idle connection with such a window is replaced, one at a time.
+    void renew_narrow_link(double now) {
+        static constexpr uint32_t PACKETS_MIN = 7;
+        for (size_t i = 0; quick_links_ > 1 && i < quick_links_ && now > renew_s_; i++) {
+            Link &link = links_[i];
+            bool is_idle = link.state == OPEN && link.outgoing.empty() && link.waiting.empty();
+            if (!is_idle || info_of(link).tcpi_snd_cwnd >= PACKETS_MIN) continue;
+            fail(link);
+            open(link);
+            renew_s_ = now + usual_s_;
+        }
     }
 
     void add(Link &link, const CallPtr &call) {
         if (link.outgoing.empty() && link.waiting.empty()) {
             link.since_s = now_s();
-            link.acknowledged = acknowledged_on(link);  // what was acknowledged before says nothing about now
+            link.acknowledged = info_of(link).tcpi_bytes_acked;  // only later bytes are a sign of life
         }
         link.outgoing.push_back(call);
         if (link.state == OPEN) send_some(link);
@@ -338,31 +370,35 @@ class Transport {
             if (link.state == CLOSED && (has_work || link.is_wanted || is_cut_) && now >= link.retry_s) open(link);
             if (link.state == CONNECTING && now - link.heard_s > CONNECT_LIMIT_S) fail(link);
             if (link.state != OPEN || !has_work) continue;
-            if (uint64_t acknowledged = acknowledged_on(link); acknowledged != link.acknowledged) {
-                link.acknowledged = acknowledged;
-                link.heard_s = heard_s_ = now;  // a long request is on its way
+            if (tcp_info info = info_of(link); info.tcpi_bytes_acked != link.acknowledged) {
+                link.acknowledged = info.tcpi_bytes_acked;
+                link.heard_s = now;
+                // The kernel of a paused server acknowledges calls, too. So only a long request under way counts.
+                if (info.tcpi_unacked > 1) heard_s_ = now;
             }
             double silent_s = now - std::max(link.heard_s, link.since_s);
             // A server that takes long for one call still answers this one.
-            if (silent_s > cut_after_s_ / 3 && !link.probe) probe(link);
+            if (silent_s > cut_after_s_ / 3 && !link.probe) link.probe = send_empty_call(link);
             if (silent_s > cut_after_s_) fail(link);
         }
         pending_ = pending;
+        if (pending && usual_s_ > FAR_S) renew_narrow_link(now);
         if (pending && !is_cut_ && now - std::max(heard_s_, oldest_s) > cut_after_s_) {
             is_cut_ = true;
             for (const CallPtr &call : all_calls()) call->ended.notify_all();
         }
-        if (is_cut_ && !links_[0].probe) probe(links_[0]);
+        if (is_cut_ && !links_[0].probe) links_[0].probe = send_empty_call(links_[0]);
         return pending || is_cut_ ? LOOK_MS : 10'000;
     }
 
-    void probe(Link &link) {
+    CallPtr send_empty_call(Link &link) {
         static constexpr uint32_t NFS = 100003;
-        link.probe = std::make_shared<Call>();
-        link.probe->xid = next_xid_++;
-        link.probe->link = size_t(&link - links_.data());
-        write_request(*link.probe, NFS, 3, 0, Who{}, {});
-        add(link, link.probe);
+        auto call = std::make_shared<Call>();
+        call->xid = next_xid_++;
+        call->link = size_t(&link - links_.data());
+        write_request(*call, NFS, 3, 0, User{}, {});
+        add(link, call);
+        return call;
     }
 
     void open(Link &link) {
@@ -461,10 +497,10 @@ class Transport {
             send_some(link);
             return;
         }
-        bool is_well = !(events & EPOLLERR);
-        if (is_well && events & (EPOLLIN | EPOLLHUP)) is_well = receive(link);
+        bool is_ok = !(events & EPOLLERR);
+        if (is_ok && events & (EPOLLIN | EPOLLHUP)) is_ok = receive(link);
         std::lock_guard lock(mutex_);
-        if (!is_well) return fail(link);
+        if (!is_ok) return fail(link);
         if (events & EPOLLIN) {  // perhaps a part of a long reply
             link.heard_s = heard_s_ = now_s();
             if (std::exchange(is_cut_, false))
@@ -570,7 +606,7 @@ class Transport {
     int epoll_ = -1, wake_ = -1, port_ = 0;
     uint32_t next_xid_ = 0;
     bool is_stopping_ = false, is_cut_ = false;
-    double heard_s_ = now_s(), look_s_ = 0, usual_s_ = 0.1;
+    double heard_s_ = now_s(), look_s_ = 0, renew_s_ = 0, usual_s_ = 0.1;
     std::atomic<uint64_t> calls_ = 0, repeated_ = 0, asked_again_ = 0;
     std::thread thread_;
 };

@@ -15,7 +15,7 @@ class Snapshots {
   public:
     Snapshots(Core &core, Names &names, Files &files) : core_(core), names_(names), files_(files) {}
 
-    int read(const NodePtr &node, const Who &who, uint64_t offset, size_t size, std::string &bytes) {
+    int read(const NodePtr &node, const User &who, uint64_t offset, size_t size, std::string &bytes) {
         std::unique_lock lock(core_.mutex);
         if (node->is_live) {  // the program has taken a lock, and so asked for the present content
             uint64_t id = node->successor->id;
@@ -34,7 +34,7 @@ class Snapshots {
 
     // Lets a program that has paused at the end see what was appended. Without the pause, `cat` would never get to the
     // end of a busy log.
-    void follow(const NodePtr &node, const Who &who) {
+    void follow(const NodePtr &node, const User &who) {
         static constexpr double PAUSE_S = 0.05;
         std::unique_lock lock(core_.mutex);
         bool is_at_end = node->last.offset + node->last.length >= node->attr.size;
@@ -64,15 +64,15 @@ class Snapshots {
             if (data->states[i] == DataFile::ABSENT) return false;
             uint32_t sum = data->sums[i];
             lock.unlock();
-            bool is_well = data->read(i, data->version.size, chunk) && (!sum || checksum(chunk) == sum);
+            bool is_ok = data->read(i, data->version.size, chunk) && (!sum || checksum(chunk) == sum);
             lock.lock();
-            if (!is_well) return false;
+            if (!is_ok) return false;
             bytes.append(chunk, at % DataFile::CHUNK, end - at);
         }
         return true;
     }
 
-    int fetch(std::unique_lock<std::mutex> &lock, Node &node, const Who &who, uint64_t offset) {
+    int fetch(std::unique_lock<std::mutex> &lock, Node &node, const User &who, uint64_t offset) {
         if (node.is_rewritten) return ESTALE;
         auto piece = std::make_shared<Piece>(Piece{offset, {}});
         size_t count = std::min<uint64_t>(SPARE, node.attr.size - offset);
@@ -87,7 +87,7 @@ class Snapshots {
     }
 
     // Returns 0 if the file with these attributes begins with the snapshot, and ESTALE if not.
-    int compare(std::unique_lock<std::mutex> &lock, Node &node, const Who &who, const Attr &now) {
+    int compare(std::unique_lock<std::mutex> &lock, Node &node, const User &who, const Attr &now) {
         if (now.version().has_content_of(node.attr.version())) return 0;
         node.is_rewritten |= now.size <= node.attr.size;
         for (Sample sample : {node.first, node.last}) {

@@ -24,7 +24,7 @@
 
 namespace ctdbpy_cache {
 
-// Seconds that also pass while the machine sleeps: what is cached grows old then, too.
+// This clock also runs while the machine sleeps, because cached answers age then, too.
 inline double now_s() {
     timespec now;
     clock_gettime(CLOCK_BOOTTIME, &now);
@@ -32,7 +32,7 @@ inline double now_s() {
 }
 
 // For whom a call is made: AUTH_SYS credentials.
-struct Who {
+struct User {
     uint32_t uid = 0, gid = 0;
     std::vector<uint32_t> groups;
 };
@@ -89,7 +89,7 @@ inline Time time_now() {
     return {uint32_t(now.tv_sec), uint32_t(now.tv_nsec)};
 }
 
-// What tells one content of a file from the next.
+// The attributes that change when a file's content does.
 struct Version {
     uint64_t size = 0;
     Time mtime, ctime;
@@ -116,7 +116,7 @@ struct Change {
 };
 
 // Attributes to set.
-struct Wish {
+struct NewAttr {
     enum When : uint32_t { KEEP, NOW, GIVEN };
     std::optional<uint32_t> mode = {}, uid = {}, gid = {};
     std::optional<uint64_t> size = {};
@@ -136,7 +136,7 @@ struct Listed {
 };
 
 enum class Patience {
-    FORGOING,  // there is an old answer: do not wait while the line is cut
+    UNLESS_CUT,  // there is an old answer: do not wait while the line is cut
     NEEDED,    // the administrator has chosen whether to wait
 };
 
@@ -152,7 +152,7 @@ class Source {
 
     // The handle of the exported directory. Throws runtime_error.
     virtual Handle root() = 0;
-    // Since when nothing is heard while the line is cut, else 0.
+    // When the server last answered, if the line is cut. Otherwise 0.
     virtual double cut_since_s() { return 0; }
     bool is_cut() { return cut_since_s() != 0; }
     virtual Figures figures() = 0;
@@ -161,33 +161,33 @@ class Source {
     // The cache no longer knows this handle.
     virtual void forget(const Handle &) {}
 
-    virtual int getattr(const Who &, const Handle &, Attr &, Patience = Patience::NEEDED) = 0;
-    virtual int setattr(const Who &, const Handle &, const Wish &, Change &) = 0;
-    virtual int lookup(const Who &, const Handle &, const std::string &name, Made &, Patience = Patience::NEEDED) = 0;
-    virtual int readlink(const Who &, const Handle &, std::string &target) = 0;
+    virtual int getattr(const User &, const Handle &, Attr &, Patience = Patience::NEEDED) = 0;
+    virtual int setattr(const User &, const Handle &, const NewAttr &, Change &) = 0;
+    virtual int lookup(const User &, const Handle &, const std::string &name, Made &, Patience = Patience::NEEDED) = 0;
+    virtual int readlink(const User &, const Handle &, std::string &target) = 0;
     // Reads fewer bytes only at the end of the file. The attributes are from after the reading. Returns EAGAIN if the
     // file changed between two parts. `in_stripes`: little else is under way, so many connections may take part.
-    virtual int read(const Who &, const Handle &, uint64_t offset, size_t count, bool in_stripes, std::string &,
+    virtual int read(const User &, const Handle &, uint64_t offset, size_t count, bool in_stripes, std::string &,
                      Attr &) = 0;
     // Writes to the server's disk, not only to its memory. Returns an error if not all could be written.
-    virtual int write(const Who &, const Handle &, uint64_t offset, std::string_view, bool in_stripes,
+    virtual int write(const User &, const Handle &, uint64_t offset, std::string_view, bool in_stripes,
                       std::vector<Change> &) = 0;
     // `verifier` makes it an exclusive creation, after which the caller sets the attributes.
-    virtual int create(const Who &, const Handle &, const std::string &name, const Wish &,
+    virtual int create(const User &, const Handle &, const std::string &name, const NewAttr &,
                        const std::optional<uint64_t> &verifier, Made &, Change &) = 0;
-    virtual int mkdir(const Who &, const Handle &, const std::string &name, const Wish &, Made &, Change &) = 0;
-    virtual int symlink(const Who &, const Handle &, const std::string &name, const std::string &target, Made &,
+    virtual int mkdir(const User &, const Handle &, const std::string &name, const NewAttr &, Made &, Change &) = 0;
+    virtual int symlink(const User &, const Handle &, const std::string &name, const std::string &target, Made &,
                         Change &) = 0;
-    virtual int mknod(const Who &, const Handle &, const std::string &name, mode_t, dev_t, const Wish &, Made &,
+    virtual int mknod(const User &, const Handle &, const std::string &name, mode_t, dev_t, const NewAttr &, Made &,
                       Change &) = 0;
-    virtual int remove(const Who &, const Handle &, const std::string &name, bool is_directory, Change &) = 0;
-    virtual int rename(const Who &, const Handle &from, const std::string &name, const Handle &to,
+    virtual int remove(const User &, const Handle &, const std::string &name, bool is_directory, Change &) = 0;
+    virtual int rename(const User &, const Handle &from, const std::string &name, const Handle &to,
                        const std::string &new_name, Change &from_change, Change &to_change, bool &was_repeated) = 0;
-    virtual int link(const Who &, const Handle &, const Handle &directory, const std::string &name,
+    virtual int link(const User &, const Handle &, const Handle &directory, const std::string &name,
                      std::optional<Attr> &, Change &, bool &was_repeated) = 0;
     // The whole directory without "." and "..", and its attributes from the beginning.
-    virtual int list(const Who &, const Handle &, std::vector<Listed> &, std::optional<Attr> &, Patience) = 0;
-    virtual int statfs(const Who &, const Handle &, struct statvfs &, Patience) = 0;
+    virtual int list(const User &, const Handle &, std::vector<Listed> &, std::optional<Attr> &, Patience) = 0;
+    virtual int statfs(const User &, const Handle &, struct statvfs &, Patience) = 0;
 };
 
 }  // namespace ctdbpy_cache

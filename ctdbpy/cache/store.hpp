@@ -61,6 +61,7 @@ class Store;
 // The content of one version of a file, as far as it is here. The core's lock guards all but `fd`.
 struct DataFile {
     static constexpr size_t CHUNK = 256 << 10;
+    static constexpr uint64_t BYTES_MAX = 1ull << 40;  // the tables below take 20 MB then; longer files are not cached
     enum State : uint8_t { ABSENT, COMING, HERE, UNCHECKED };
 
     Store &store;
@@ -145,8 +146,9 @@ class Store {
         close(lock_);
     }
 
-    // What is here of this version of a file. Other versions are forgotten. Null if the disk refuses.
+    // Opens the cached content of this version of a file. Other versions are forgotten. Null if the disk refuses.
     DataPtr open(const std::string &handle, const Version &version) {
+        if (version.size > DataFile::BYTES_MAX) return nullptr;
         std::lock_guard lock(mutex_);
         DataPtr data(new DataFile{*this, 0, -1, handle, version, {}, {}, true});
         data->resize(version.size);
@@ -173,7 +175,7 @@ class Store {
         Query insert(database_, "INSERT INTO files (handle, size, mtime, ctime, used) VALUES (?, ?, ?, ?, ?)");
         insert.bind(handle).bind(version.size).bind(packed(version.mtime)).bind(packed(version.ctime));
         insert.bind(uint64_t(time(nullptr))).next();
-        if (!insert.is_well()) return nullptr;
+        if (!insert.is_ok()) return nullptr;
         data->id = sqlite3_last_insert_rowid(database_.connection);
         data->fd = ::open(path(data->id).c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
         if (data->fd < 0) return nullptr;
@@ -207,7 +209,7 @@ class Store {
         if (query.bind(handle).next()) drop(query.integer(0));
     }
 
-    // Whether a file may grow by so much, perhaps after others have gone. Then it counts as grown.
+    // Reserves room for a file to grow, and evicts other files if needed. Returns false if there is none.
     bool take_room(int64_t id, uint64_t bytes) {
         std::lock_guard lock(mutex_);
         if (!has_room(bytes)) evict(bytes);
@@ -256,7 +258,7 @@ class Store {
         std::lock_guard lock(mutex_);
         Query query(database_, "INSERT OR REPLACE INTO facts VALUES (?, ?)");
         query.bind(name).bind(value).next();
-        return query.is_well();
+        return query.is_ok();
     }
 
     // Waits until the database as it is now would survive a power cut.
@@ -351,6 +353,7 @@ class Store {
             struct statvfs disk{};
             if (statvfs(directory_.c_str(), &disk)) return false;
             free_ = uint64_t(disk.f_bavail) * disk.f_frsize;
+            if (double(disk.f_favail) < double(disk.f_files) * keep_free_percent_ / 100) free_ = 0;  // few inodes left
             keep_free_ = uint64_t(double(disk.f_blocks) * double(disk.f_frsize) * keep_free_percent_ / 100);
             checked_s_ = now;
         }

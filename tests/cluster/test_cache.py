@@ -221,6 +221,13 @@ def test_a_small_cache_holds_no_more_than_it_may(stage: Stage) -> None:
         assert 0 < held <= 1 << 20
 
 
+def test_a_huge_sparse_file_is_written_and_read_past_the_cache(mounted: Stage) -> None:
+    script = "printf end | dd of=huge bs=1M seek=8M; truncate -s +1 huge; tail -c 4 huge; rm huge"
+    assert mounted.sh(script) == "end\0"
+    memory = mounted.sh(f"grep VmHWM /proc/{mounted.status()['pid']}/status")
+    assert int(memory.split()[1]) < 150_000, "the tables of its chunks alone would take 160 MB"
+
+
 def test_a_change_at_the_main_site_is_seen_when_answers_are_too_old(stage: Stage) -> None:
     (stage.share / "changing").write_text("before")
     with stage.mounted("--max-age", "1"):
