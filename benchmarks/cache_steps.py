@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The steps of `benchmarks/cache`: `python cache_steps.py DIRECTORY` prints their seconds, as JSON."""
+"""The steps of `benchmarks/cache`: `cache_steps.py DIRECTORY PATTERN` prints their seconds, as JSON."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 import time
 from collections.abc import Callable
@@ -51,7 +52,7 @@ def write(kind: str, threads: int) -> None:
 
 _BUFFER = bytearray(1 << 20)
 _HEARD = [f"heard/{box}/INBOX/{number}.wav" for box in range(5) for number in range(5)]
-#: Name, deed, and after how many seconds it is done again.
+#: Name, action, and after how many seconds it is done again.
 STEPS: list[tuple[str, Callable[[], None], float | None]] = [
     ("walk 650 files in 301 directories", lambda: walk("large", 950), 5),
     ("walk 130 files in 61 directories", lambda: walk("small", 190), 5),
@@ -64,18 +65,20 @@ STEPS: list[tuple[str, Callable[[], None], float | None]] = [
 ]
 
 
-def _seconds(deed: Callable[[], None]) -> float:
+def _seconds(action: Callable[[], None]) -> float:
     began_s = time.monotonic()
-    deed()
+    action()
     return time.monotonic() - began_s
 
 
 if __name__ == "__main__":
     os.chdir(sys.argv[1])
     found = {}
-    for name, deed, pause_s in STEPS:
-        found[name] = _seconds(deed)
-        if pause_s is not None:
+    for name, action, pause_s in STEPS:
+        if not re.search(sys.argv[2], name):
+            continue
+        found[name] = _seconds(action)
+        if pause_s is not None and re.search(sys.argv[2], f"{name}, again"):
             time.sleep(pause_s)
-            found[f"{name}, again"] = _seconds(deed)
+            found[f"{name}, again"] = _seconds(action)
     print(json.dumps(found))

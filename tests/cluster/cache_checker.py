@@ -39,11 +39,11 @@ class Checker:
     def summary(self) -> str:
         told = sorted(self._age_s(each) for each in self.reads if set(each["promises"]) == {"told"})
         late = [age_s for age_s in told if age_s] or [0.0]
-        deeds = Counter(f"{each['site']} {each['kind']}" for each in self.done)
+        actions = Counter(f"{each['site']} {each['kind']}" for each in self.done)
         errors = Counter(f"{each['kind']} {each['error']}" for each in self.notes if "error" in each)
         return (
             f"faults: {dict(Counter(each['kind'] for each in self.faults))}\n"
-            f"done: {dict(deeds)}\nerrors: {dict(errors)}\n"
+            f"done: {dict(actions)}\nerrors: {dict(errors)}\n"
             f"copies of conflicts: {len(list(self.share.rglob('*.conflict-*')))}\n"
             f"of {len(told)} reads with the stream, {sum(map(bool, told))} were outdated: "
             f"by {late[len(late) // 2]:.2f} s in the median, {late[-1]:.2f} s at most"
@@ -74,6 +74,8 @@ class Checker:
 
     def _wrong(self) -> Iterator[str]:
         for each in self.reads:
+            if each["site"] == "main" and "rewritten" in each["path"]:
+                continue  # no cache is in between, and an office with a full disk rewrites in place
             if len(each["versions"]) > 1 or ("replaced" in each["path"] and not each["is_whole"]):
                 yield f"mixture: {each}"
             elif self._age_s(each) > max((_PROMISES_S[name] for name in each["promises"]), default=0):
@@ -87,6 +89,8 @@ class Checker:
     def _is_excused(self, note: Note) -> bool:
         if note["kind"] != "write" and note["error"] == "ESTALE":  # another site has changed the open file
             return True
+        if note["error"] == "ENOSPC" and (note["site"] != "back" or note["kind"] == "read"):
+            return False  # only the journal needs the office's disk
         return any(
             fault["site"] == note["site"]
             and note["error"] in _EXCUSED.get(fault["kind"], ())

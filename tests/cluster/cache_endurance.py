@@ -29,8 +29,8 @@ _WORKER: Final = (sys.executable, "-m", "tests.cluster.cache_worker")
 
 
 class Run:
-    def __init__(self, lab: Lab, seed: int) -> None:
-        self.lab, self.random = lab, Random(seed)
+    def __init__(self, lab: Lab, seed: int, pause_s: float) -> None:
+        self.lab, self.random, self.pause_s = lab, Random(seed), pause_s
         self.faults: list[Note] = []
         for host in lab.clients:
             lab.power_off(host)
@@ -75,7 +75,7 @@ class Run:
         ]
         while True:
             for cause, site in self.random.sample(deck, len(deck)):
-                time.sleep(self.random.uniform(8, 20))
+                time.sleep(self.pause_s * self.random.uniform(0.5, 1.5))
                 if time.monotonic() > end_s:
                     return
                 cause(site)
@@ -134,10 +134,11 @@ def main(argv: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=5)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--notes", type=Path, help="keep all deeds and faults in this file")
+    parser.add_argument("--pause-s", type=float, default=14, help="between two faults, on average")
+    parser.add_argument("--notes", type=Path, help="keep all actions and faults in this file")
     given = parser.parse_args(argv)
     with Lab(nodes=3, clients=2) as lab:
-        checker = Run(lab, given.seed).endure(60 * given.minutes)
+        checker = Run(lab, given.seed, given.pause_s).endure(60 * given.minutes)
         if given.notes:
             notes = sorted([*checker.notes, *checker.faults], key=lambda each: each["began_s"])
             given.notes.write_text("\n".join(map(json.dumps, notes)))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""One site of `cache_endurance`: `cache_worker SITE DIRECTORY` changes and reads files, and prints each deed.
+"""One site of `cache_endurance`: `cache_worker SITE DIRECTORY` changes and reads files, and prints each action.
 
 Each site has a directory that only it changes, with files that are replaced by renaming, files that are
 rewritten in place, and messages that are written once. All sites read all of them. In `both`, the main site
@@ -52,10 +52,11 @@ class Worker:
     def __init__(self, site: str, top: Path) -> None:
         self.site, self.top = site, top
         self.random = Random(site)
+        self.stale_answers = 0
         self.is_over = threading.Event()
 
     @contextmanager
-    def deed(self, kind: str, path: str, **facts: object) -> Iterator[dict[str, Any]]:
+    def action(self, kind: str, path: str, **facts: object) -> Iterator[dict[str, Any]]:
         note = {"site": self.site, "kind": kind, "path": path, "began_s": time.monotonic(), **facts}
         try:
             yield note
@@ -79,7 +80,7 @@ class Worker:
 
     def write_file(self, name: str, version: int, records: int) -> None:
         path = self.top / self.site / name
-        with self.deed("write", f"{self.site}/{name}", version=version):
+        with self.action("write", f"{self.site}/{name}", version=version):
             if name.startswith("replaced"):
                 path.with_name(f"new-{version}").write_bytes(content(version, records))
                 path.with_name(f"new-{version}").rename(path)
@@ -90,27 +91,30 @@ class Worker:
         path = f"both/{int(time.monotonic() / 60)}"
         number = version * len(SITES) + SITES.index(self.site)
         with (
-            self.deed("add", path, version=number),
+            self.action("add", path, version=number),
             open(os.open(self.top / path, os.O_WRONLY | os.O_CREAT), "wb") as file,
         ):
-            file.seek(number % 2000 * _RECORD)
+            file.seek(number % (1000 * len(SITES)) * _RECORD)  # two sites never share a place
             file.write(content(number, 1))
 
     def promise(self) -> str:
+        """The promise that `status` makes. A cut since the last call counts, even if it is over."""
         status = next(control.ask(str(self.top)))
-        return "cut" if status["is_cut"] else "told" if status["is_told"] else "aged"
+        was_cut = status["is_cut"] or status["stale_answers"] > self.stale_answers
+        self.stale_answers = status["stale_answers"]
+        return "cut" if was_cut else "told" if status["is_told"] else "aged"
 
     def read(self) -> None:
         while not self.is_over.wait(self.random.uniform(0.02, 0.2)):
             if self.site == "main":  # tells the checker when a change from the journal has arrived
                 path = f"back/{self.random.choice(NAMES)}"
-                with self.deed("read", path, promises=[]) as note:
+                with self.action("read", path, promises=[]) as note:
                     note |= examine((self.top / path).read_bytes())
                 continue
             # Its own files are left out: a local writer and reader would meet as on a local disk.
             site = self.random.choice([each for each in SITES if each != self.site])
             path = f"{site}/{self.random.choice(NAMES)}"
-            with self.deed("read", path) as note:
+            with self.action("read", path) as note:
                 before = self.promise()
                 with (self.top / path).open("rb", buffering=0) as file:
                     seen = file.read(1024)
