@@ -14,6 +14,7 @@ from tests.cluster.cache_worker import content, examine
 Note = dict[str, Any]
 
 MAX_AGE_S: Final = 10
+ROUND_TRIP_S: Final = 0.1
 #: How old an answer may be, by what `status` said before and after it. Source: docs/cache.md.
 _PROMISES_S: Final = {"told": 3.0, "aged": MAX_AGE_S, "cut": math.inf}
 #: The errors that programs at an office may get during each fault there. All other faults allow none.
@@ -65,7 +66,10 @@ class Checker:
             if not found["is_whole"] or found["versions"][0] < last["version"]:
                 yield f"lost: {last}; the main site has {found}"
         for each in self.done:
-            if each["kind"] == "add":
+            # The journal replaces files. A program at the main site that keeps one open for a round trip
+            # may write to the old file, as docs/cache.md says. Here only a busy machine makes it so slow.
+            is_slow = each["site"] == "main" and each["ended_s"] - each["began_s"] >= ROUND_TRIP_S
+            if each["kind"] == "add" and not is_slow:
                 copies = [*self.share.glob(each["path"]), *self.share.glob(f"{each['path']}.conflict-*")]
                 if not any(content(each["version"], 1) in file.read_bytes() for file in copies):
                     yield f"lost: {each}"

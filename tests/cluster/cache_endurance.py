@@ -19,7 +19,7 @@ from random import Random
 from typing import Final
 
 from ctdbpy.lab import Lab
-from tests.cluster.cache_checker import MAX_AGE_S, Checker, Note
+from tests.cluster.cache_checker import MAX_AGE_S, ROUND_TRIP_S, Checker, Note
 from tests.cluster.cache_stage import LIMIT_S, PLACE, ClusterStage
 from tests.cluster.cache_worker import NAMES, SITES, content
 from tests.cluster.nfs_stage import ROOT
@@ -42,7 +42,7 @@ class Run:
             (self.stage.share / site / "messages").mkdir(parents=True)
             for name in NAMES:
                 (self.stage.share / site / name).write_bytes(content(0, 1))
-        lab.delay(lab.clients, 100, loss_percent=1, side="public")
+        lab.delay(lab.clients, 1000 * ROUND_TRIP_S, loss_percent=1, side="public")
         for site in _OFFICES:
             self.mount(site)
 

@@ -31,7 +31,9 @@ def read(seen, at_s=5, promise="told"):
         (read(b"") | {"error": "ENOTCONN"}, "error:"),
         (WRITE | {"version": 3}, "lost:"),
         (WRITE | {"path": "missing"}, "lost:"),
-        (WRITE | {"kind": "add"}, "lost:"),
+        (WRITE | {"kind": "add", "ended_s": 0.01}, "lost:"),
+        (WRITE | {"kind": "add", "site": "back"}, "lost:"),
+        (WRITE | {"kind": "add"}, ""),
     ],
 )
 def test_the_checker_complains_of_mistakes_and_of_nothing_else(tmp_path, note, complaint):
