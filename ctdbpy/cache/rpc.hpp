@@ -30,36 +30,9 @@
 #include <thread>
 #include <vector>
 
-#include "source.hpp"
-#include "xdr.hpp"
+#include "call.hpp"
 
 namespace ctdbpy_cache {
-
-enum class Kind {
-    QUESTION,  // small, and changes nothing
-    CHANGE,    // small
-    LONG,
-};
-
-struct Call {
-    Kind kind = Kind::CHANGE;
-    std::string request;
-    std::string reply;
-    size_t results = 0;  // where they begin in `reply`
-    uint32_t xid = 0;
-    size_t weight = 0;
-    size_t link = 0;
-    double began_s = 0, again_s = 0, chase_s = 0;
-    int error = 0;
-    bool is_done = false, was_sent = false, was_repeated = false, is_abandoned = false;
-    bool is_once = sends_once;
-    std::condition_variable ended;
-    std::shared_ptr<Call> second;  // the same question, on another connection
-    std::weak_ptr<Call> first;
-
-    std::string_view answer() const { return std::string_view(reply).substr(results); }
-};
-using CallPtr = std::shared_ptr<Call>;
 
 class Transport {
   public:
@@ -211,27 +184,6 @@ class Transport {
         // An abandoned call has no load, but its lost packet would delay the next call.
         size_t burden() const { return load + waiting.size(); }
     };
-
-    void write_request(Call &call, uint32_t program, uint32_t version, uint32_t procedure, const User &who,
-                       std::string_view arguments) {
-        static constexpr size_t GROUPS_MAX = 16;
-        Writer head;
-        head.bytes.reserve(arguments.size() + 200);
-        size_t groups = std::min(who.groups.size(), GROUPS_MAX);
-        head.u32(0).u32(call.xid).u32(0).u32(2).u32(program).u32(version).u32(procedure);
-        head.u32(1)
-            .u32(uint32_t(24 + 4 * groups))
-            .u32(0)
-            .opaque("ctdb")
-            .u32(who.uid)
-            .u32(who.gid)
-            .u32(uint32_t(groups));
-        for (size_t i = 0; i < groups; i++) head.u32(who.groups[i]);
-        head.u32(0).u32(0).fixed(arguments);
-        uint32_t mark = htonl(uint32_t(head.bytes.size() - 4) | 0x80000000u);
-        memcpy(head.bytes.data(), &mark, 4);
-        call.request = std::move(head.bytes);
-    }
 
     // Notes that no thread waits for this call or its copy any more.
     void abandon(const CallPtr &call) {

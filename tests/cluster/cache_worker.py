@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""One site of `cache_endurance`: `cache_worker SITE DIRECTORY` changes and reads files, and prints each action.
+"""One site of `cache_endurance`: `cache_worker SITE DIRECTORY` changes and reads files, and prints notes.
 
 Each site has a directory that only it changes, with files that are replaced by renaming, files that are
 rewritten in place, and messages that are written once. All sites read all of them. In `both`, the main site
