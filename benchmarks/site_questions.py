@@ -19,6 +19,7 @@ from statistics import median, quantiles
 from benchmarks import smb_packets as smb
 from benchmarks.questions import RECORD_BYTES, Figures, percentile, waits_of
 from benchmarks.report import Bound, Table, Target, machine
+from benchmarks.side import Node
 from benchmarks.site_stage import (
     JITTER_MS,
     LOGIN,
@@ -32,6 +33,11 @@ from benchmarks.site_stage import (
 from ctdbpy.errors import LabError
 
 ALONE = "one site"
+#: The mean round trip: each way adds half of the jitter.
+ROUND_TRIP_S = (ROUND_TRIP_MS + JITTER_MS) / 1000
+#: How long a client keeps a lock for which another one waits.
+HOLD_S = 0.6
+PASSWORDS = 7
 #: A password that has not arrived after this time will not arrive.
 PASSWORD_LIMIT_S = 5.0
 #: How long the line works between two cuts.
@@ -86,27 +92,41 @@ def ask_speed(stages: Mapping[str, SiteStage], options: argparse.Namespace) -> T
 
 
 def ask_locks(stage: SiteStage, options: argparse.Namespace) -> Figures:
+    """Round trips from the end of an unlock until the other site has the lock.
+
+    to: The other client asks afterwards. queued: It has asked before, and smbd lets it wait.
+    unlock: The time for the unlock itself, which fetches the records back from the other site.
+    """
     near, far = stage.workers[MAIN[0]], stage.workers[REMOTE]
     for worker in (near, far):
         worker.ask("open", address=stage.lab.address(worker.host), login=LOGIN)
-    took_s: dict[str, list[float]] = {near.host: [], far.host: []}
-    for holder, other in [(near, far), (far, near)] * options.rounds:
-        taken = holder.ask("lock", flags=smb.LOCK_NOW)
-        if taken["status"] != smb.OK or other.ask("lock", flags=smb.LOCK_NOW)["status"] == smb.OK:
-            raise LabError(f"a lock through '{holder.host}' was refused, or did not keep '{other.host}' out")
-        holder.ask("lock", flags=smb.UNLOCK)
-        took_s[holder.host].append(taken["took_s"])
-    round_trip_s = (ROUND_TRIP_MS + JITTER_MS) / 1000
-    return {
-        "trips to remote": median(took_s[far.host]) / round_trip_s,
-        "trips to main": median(took_s[near.host]) / round_trip_s,
-    }
+    near.ask("lock", flags=smb.LOCK_NOW)
+    took_s: dict[str, list[float]] = {}
+    for kind in ("to", "queued") * options.rounds:
+        for site, holder, other in (("remote", near, far), ("main", far, near)):
+            unlock_s, lock_s = _hand_over_s(holder, other, waits=kind == "queued")
+            took_s.setdefault(f"{kind} {site}", []).append(lock_s)
+            took_s.setdefault("queued unlock" if kind == "queued" else "unlock", []).append(unlock_s)
+    return {name: median(each) / ROUND_TRIP_S for name, each in took_s.items()}
+
+
+def _hand_over_s(holder: Node, other: Node, *, waits: bool) -> tuple[float, float]:
+    if other.ask("lock", flags=smb.LOCK_NOW)["status"] == smb.OK:
+        raise LabError(f"a lock through '{holder.host}' did not keep '{other.host}' out")
+    if waits:
+        other.tell("lock", flags=smb.LOCK_OR_WAIT)
+        time.sleep(HOLD_S)
+    freed = holder.ask("lock", flags=smb.UNLOCK)
+    taken = other.answer() if waits else other.ask("lock", flags=smb.LOCK_NOW)
+    if freed["status"] != smb.OK or taken["status"] != smb.OK:
+        raise LabError(f"cannot hand a lock from '{holder.host}' to '{other.host}': {freed}, {taken}")
+    return freed["took_s"], taken["ended_s"] - freed["ended_s"]
 
 
 def ask_commits(stage: SiteStage, _options: argparse.Namespace) -> Figures:
-    there = _password_s(stage, MAIN[0], REMOTE, "from-home")
-    # A node that has missed the first change would make the second from old records.
-    back = _password_s(stage, REMOTE, MAIN[1], "from-branch") if there < PASSWORD_LIMIT_S else there
+    there = _password_s(stage, MAIN[0], REMOTE)
+    # A node that has missed these changes would make the next ones from old records.
+    back = _password_s(stage, REMOTE, MAIN[1]) if there < PASSWORD_LIMIT_S else float("nan")
     stage.set_password(MAIN[0], LOGIN[1])
     answer = stage.workers[REMOTE].ask("append", name="commits.tdb", tag="r", count=100, limit_s=40.0)
     return {
@@ -118,14 +138,18 @@ def ask_commits(stage: SiteStage, _options: argparse.Namespace) -> Figures:
     }
 
 
-def _password_s(stage: SiteStage, source: str, target: str, password: str) -> float:
-    """Seconds from a change until the first login that works begins."""
-    stage.set_password(source, password)
-    began_s = time.monotonic()
-    while (waited_s := time.monotonic() - began_s) < PASSWORD_LIMIT_S:
-        if stage.logs_in(target, password):
-            return waited_s
-    return float("inf")
+def _password_s(stage: SiteStage, source: str, target: str) -> float:
+    """Median of the seconds from the end of `smbpasswd` until a login with the new password is complete."""
+    took_s = []
+    for number in range(PASSWORDS):
+        password = f"from-{source}-{number}"
+        stage.set_password(source, password)
+        began_s = time.monotonic()
+        while not stage.logs_in(target, password):
+            if time.monotonic() - began_s > PASSWORD_LIMIT_S:
+                return float("inf")
+        took_s.append(time.monotonic() - began_s)
+    return median(took_s)
 
 
 def ask_cuts(stage: SiteStage, options: argparse.Namespace) -> Figures:
@@ -194,7 +218,7 @@ def ask_endure(stage: SiteStage, options: argparse.Namespace) -> Figures:
 
 #: Each question but `speed`, with the most that its figures may be.
 QUESTIONS = {
-    "locks": (ask_locks, {"trips to remote": 2.0, "trips to main": 2.0}),
+    "locks": (ask_locks, dict.fromkeys(("to remote", "to main", "queued remote", "queued main"), 2.0)),
     "commits": (ask_commits, {"median s": 0.5, "password out s": 1.0, "password in s": 1.0}),
     "endure": (ask_endure, {"false deaths": 0.0}),
     "cuts": (ask_cuts, {"bans": 0.0}),

@@ -103,7 +103,8 @@ class Worker:
         self._smb.send(smb.lock(self._handle, 0, 1, flags))
         while not (answers := list(self._smb.receive())):
             pass
-        return {"status": answers[0].status, "took_s": time.monotonic() - began_s}
+        ended_s = time.monotonic()
+        return {"status": answers[0].status, "took_s": ended_s - began_s, "ended_s": ended_s}
 
 
 def _is_told(wait_s: float) -> bool:

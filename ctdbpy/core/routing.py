@@ -10,11 +10,12 @@ import heapq
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel, ReplyToClient, ReplyToNode, SendControl
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.requests import Asker, ClientAsker, NodeAsker, OwnAsker, Reply, Request, refuse
+from ctdbpy.core.requests import OK, Asker, ClientAsker, NodeAsker, OwnAsker, Reply, Request, refuse
 from ctdbpy.core.state import Client, State
 from ctdbpy.wire.constants import BROADCASTS, CURRENT_NODE, ControlFlag
 from ctdbpy.wire.controls import Control
@@ -23,6 +24,8 @@ from ctdbpy.wire.packets import ReplyControl, ReqControl
 NOT_CONNECTED: Final = "ctdb_control to disconnected node"
 TIMED_OUT: Final = "ctdb_control timed out"
 DISCONNECTED: Final = "node is disconnected"
+
+_ABOUT_PROCESSES: Final = (Control.PROCESS_EXISTS, Control.CHECK_PID_SRVID)
 
 # Request ids start and wrap as upstream's do, so that network traces of mixed clusters look alike.
 _FIRST_REQID: Final = 0x7FFFFFFF - 200
@@ -203,7 +206,21 @@ class Routing:
                 client.client_id,
                 control.flags,
             )
-            self._send(pnn, forwarded, reqid, lambda reply: self.answer(asker, reply), None, is_clients=True)
+            answered = partial(self._pass_back, pnn, control.opcode, asker)
+            self._send(pnn, forwarded, reqid, answered, None, is_clients=True)
+
+    def _pass_back(self, pnn: int, opcode: int, asker: Asker, reply: Reply) -> None:
+        """Give a client the answer of another node.
+
+        After any error, smbd takes a process for dead and removes its locks. A broken link between sites does
+        not stop both ends at once. So processes there count as alive until the leader goes on without them.
+        """
+        state = self._state
+        if opcode in _ABOUT_PROCESSES and reply.error in (NOT_CONNECTED, DISCONNECTED):
+            is_behind_line = state.own.is_remote and pnn in state.membership.taken_in
+            if is_behind_line or pnn in state.sites.members:
+                reply = OK
+        self.answer(asker, reply)
 
     def _send(
         self,

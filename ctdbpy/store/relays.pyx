@@ -57,6 +57,9 @@ cdef class Relays(Answers):
                 or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY or self.node_flags[pnn] & NODE_DISCONNECTED \
                 or not self.reachable(pnn) or self.relays.size() >= RELAYS_MAX:
             return False
+        if pnn < self.far.size() and self.far[pnn]:
+            # If the link to another site breaks, the core has to decide on the answer.
+            return False
         self.last_relay = (self.last_relay + 1) | RELAYED
         q = self.packet_to_node(pnn, OP_REQ_CONTROL, n, self.last_relay, self.pnn)
         if q == NULL:

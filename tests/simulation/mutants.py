@@ -311,7 +311,7 @@ TABLE: tuple[Mutant, ...] = (
         for patch, checkers, faults, first in (
             (site_mistakes.remote_records_are_not_merged, ("NoLostWrites",), ("recover",), 1),
             (site_mistakes.a_remote_lease_is_not_waited_for, ("MinorityStands",), ("reject_line",), 1),
-            (site_mistakes.commits_are_not_announced, ("FreshTransactions",), ("slow",), 1),
+            (site_mistakes.commits_are_not_announced, ("FreshTransactions",), ("slow",), 4),
             (site_mistakes.a_remote_client_is_answered_early, ("NeverOlder",), ("slow",), 1),
             (site_mistakes.lost_calls_are_not_repeated, ("ClientsAnswered",), ("cut_line",), 1),
             (

@@ -19,6 +19,7 @@ from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import CallFlag, CallId, ControlFlag, RecordFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of
+from ctdbpy.wire.structures import PidSrvid
 
 
 def working(nodes: int = 3, remote: int = 1) -> Cluster:
@@ -98,6 +99,65 @@ def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, r
     assert not has_copy() or cluster.nodes[reader].workers.is_locked(db_id)
     cluster.peace()
     assert not has_copy()
+
+
+class Asker(Program):
+    """Sends single requests, and waits for each answer."""
+
+    def __init__(self, cluster: Cluster, pnn: int, name: str = DATABASE) -> None:
+        super().__init__(cluster.world, cluster.nodes[pnn], name, Control.DB_ATTACH)
+        self._wait()
+
+    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+        self.status, self.answered_s = packet.status, self.world.now_s
+
+    def fetch_s(self, key: bytes) -> float:
+        began_s, flags = self.world.now_s, CallFlag.IMMEDIATE_MIGRATION
+        self.send(packets.ReqCall(0, 0, 0, self.reqid, flags, self.db_id, CallId.NULL, 0, key, b""))
+        self._wait()
+        return self.answered_s - began_s
+
+    def finds_process(self, pnn: int) -> bool:
+        data = PidSrvid(4711, 1).pack()
+        self.send(packets.ReqControl(0, pnn, 0, self.reqid, Control.CHECK_PID_SRVID, 0, 0, 0, data))
+        self._wait()
+        return self.status == 0
+
+    def _wait(self) -> None:
+        assert self.world.run_until(lambda: self.asked_s is None, 3.0)
+
+
+def test_byte_range_locks_cross_the_line_together_with_share_modes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(network, "LINE_LOSS", 0.0)
+    cluster = working()
+    for pnn in (2, 0, 2, 1):
+        askers = [Asker(cluster, pnn, name) for name in ("locking.tdb", "brlock.tdb")]
+        assert 0.2 < sum(asker.fetch_s(b"file") for asker in askers) < 0.3
+
+
+@pytest.mark.parametrize(("here", "there"), [(0, 2), (1, 2), (2, 0)])
+def test_a_broken_link_does_not_free_the_locks_of_a_node_that_may_serve(here: int, there: int) -> None:
+    cluster = working()
+    asker = Asker(cluster, here)
+    assert not asker.finds_process(there)
+    cluster.network.reject_line(here)
+    assert asker.finds_process(there), "asked before the link broke"
+    assert asker.finds_process(there), "asked without a link"
+    cluster.world.run(2.0)
+    assert asker.finds_process(there) is not cluster.nodes[there].is_remote
+
+
+def test_a_site_that_lacks_commits_is_not_promoted_beside_a_whole_main_site() -> None:
+    cluster = working()
+    cluster.network.cut_line()
+    cluster.world.run(2.0)
+    for node in cluster.nodes[:2]:
+        tell(cluster, node, Control.STOP_NODE)
+    cluster.network.mend()
+    cluster.world.run(5.0)
+    tell(cluster, cluster.nodes[2], Control.PROMOTE)
+    cluster.world.run(1.0)
+    assert cluster.nodes[2].is_remote
 
 
 def test_a_missed_commit_is_made_up_without_a_recovery(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -61,6 +61,9 @@ class Sites:
             return (
                 f"node {state.leader} leads the main site, and this node lacks its data; wait until it serves"
             )
+        if state.is_recovering and all(node.is_connected for node in state.main_others()):
+            # `ctdbctl` warns of lost transactions only if it misses a node of the main site.
+            return "this node may lack data of the main site; wait until it serves, or shut that site down"
         here = tuple(node.pnn for node in state.nodes if node.is_remote and node.site == state.own.site)
         rule = Rule(state.wanted.quorum, here)
         if not rule.is_met_by(state.connected()):
