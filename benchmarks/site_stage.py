@@ -25,7 +25,9 @@ class SiteStage:
     def __init__(self, cluster: Cluster, stack: ExitStack) -> None:
         self.cluster = cluster
         self.lab = cluster.lab
-        self.samba = Samba(self.lab)
+        # All hosts share one kernel. Its `fcntl` locks would keep the other site out even if the daemons
+        # failed to, and would outlast a cut line.
+        self.samba = Samba(self.lab, options={"posix locking": "no"})
         self._stack = stack
         self.workers = {host: self.start(host, "site_worker") for host in self.lab.nodes}
 

@@ -214,6 +214,8 @@ class Cluster:
         # Wait until the last fault has taken effect, and until pauses are over.
         self.world.run(1.0)
         self.world.run_until(lambda: not any(node.is_held for node in self.nodes), REST_LIMIT_S)
+        # A node that still shuts down could not be booted yet.
+        self.world.run_until(lambda: not any(map(_shuts_down, self.nodes)), REST_LIMIT_S)
         if self.administrator is not None:
             self.administrator.finish()
         self.faults.mend()
@@ -530,6 +532,10 @@ class Cluster:
     def _committed(self, node: SimNode, value: int) -> None:
         for checker in self.checkers:
             checker.committed(node, value)
+
+
+def _shuts_down(node: SimNode) -> bool:
+    return node.is_up and node.node.state.runstate is RunState.SHUTDOWN
 
 
 def _counters(content: Mapping[bytes, bytes]) -> dict[bytes, int]:

@@ -202,7 +202,9 @@ class Faults:
 
     def _leave(self, node: SimNode) -> None:
         """Shut a node down in an orderly way while the others are well, after its clients have ended."""
-        if not self._cluster.unrest():
+        # Remote nodes cannot take over the records of the main site's only node.
+        is_needed = self._network.remote and self._cluster.history.main == [node]
+        if not is_needed and not self._cluster.unrest():
             self._cluster.end_programs(node)
             self._cluster.shut_down(node)
 
@@ -230,7 +232,8 @@ class Faults:
 
     def _stop(self, node: SimNode) -> None:
         active = [each for each in self._cluster.nodes if each.is_up and each.node.state.own.is_active]
-        if len(active) > 1 and node in active and not node.is_held:
+        has_successor = any(each is not node and not each.is_remote for each in active)
+        if has_successor and node in active and not node.is_held:
             # The volatile records of a stopped node count as lost, like those of a dead one. In production
             # its clients leave when its public addresses do.
             self._cluster.end_programs(node)

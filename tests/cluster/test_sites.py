@@ -59,6 +59,17 @@ def test_passwords_and_locks_hold_at_both_sites(stage: SiteStage) -> None:
         wait_until("it works", partial(stage.logs_in, there, f"from-{here}"), timeout_s=LIMIT_S)
         assert not stage.logs_in(there, LOGIN[1])
 
+    def main_gets_lock() -> bool:
+        return bool(stage.workers[MAIN[0]].ask("lock", flags=smb.LOCK_NOW)["status"] == smb.OK)
+
+    assert stage.workers[REMOTE].ask("lock", flags=smb.LOCK_NOW)["status"] == smb.OK
+    assert not main_gets_lock()
+    stage.cut()
+    wait_until("the lock of the lost site is free", main_gets_lock, timeout_s=LIMIT_S)
+    assert not stage.generation(REMOTE), "that site has stopped before"
+    stage.mend()
+    stage.wait_whole()
+
 
 def test_a_site_that_is_cut_off_says_so_and_returns_without_losing_a_commit(stage: SiteStage) -> None:
     answers = [append(stage, REMOTE, "cut.tdb", "before")]

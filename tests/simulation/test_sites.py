@@ -45,6 +45,21 @@ def test_all_faults_lose_nothing(seed: int, nodes: int, remote: int) -> None:
     assert run(seed, nodes=nodes, remote=remote, addresses=2, fencing=seed == 2).changes > 100
 
 
+def test_a_remote_node_learns_an_agreement_that_the_leader_makes_alone() -> None:
+    cluster = run(1098, nodes=3, remote=1, resizing=True)
+    assert len({node.node.state.agreement for node in cluster.history.present}) == 1
+
+
+def test_a_remote_node_that_is_not_taken_in_yet_shuts_down_at_once() -> None:
+    cluster = working()
+    before, far = generations(cluster), cluster.nodes[2]
+    cluster.ask_to_recover(cluster.nodes[0])
+    assert cluster.world.run_until(lambda: far.node.state.generation not in before, 3.0)
+    assert far.node.state.is_recovering
+    cluster.shut_down(far)
+    assert cluster.world.run_until(lambda: not far.is_up, 1.0)
+
+
 def test_orderly_changes_keep_even_what_only_a_remote_node_has() -> None:
     assert run(1, remote=1, only=HARMLESS).history.keeps_all
 

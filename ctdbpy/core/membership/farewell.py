@@ -44,6 +44,9 @@ class Farewell:
         state = self._state
         if state.is_inactive or state.generation == INVALID_GENERATION or not self._has_successors():
             return
+        if state.own.is_remote and state.is_recovering and state.membership.map_is_new:
+            # The leader is still taking this node in. It has no records, and no recovery would follow.
+            return
         until_s = state.now_s + LIMIT_S
         state.listen(SRVID_RECONFIGURE, self._heard)
         self._flags.change_own(NodeFlag.STOPPED, NodeFlag(0), "it shuts down")

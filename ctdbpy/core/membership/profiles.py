@@ -82,6 +82,9 @@ class NodeProfiles:
             if own != state.profiles.get(state.pnn):
                 state.profiles[state.pnn] = own
                 self._told.clear()
+            # `leader.agreeing` may have changed the stored profile already. Remote nodes learn of a new
+            # agreement only from this message.
+            self._told -= state.sites.remote
         if state.linked != self._told:
             data = Profiles((state.profiles[state.pnn],)).pack()
             for pnn in sorted(state.linked - self._told):
