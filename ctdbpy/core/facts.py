@@ -44,7 +44,7 @@ class Hearing:
 
 @dataclass(slots=True)
 class SiteFacts:
-    """What is special in a cluster over several sites. All is empty in a cluster at one place."""
+    """Facts of a cluster over several sites. All fields are empty in a cluster without sites."""
 
     #: The main site, and the nodes that are not there. They follow from the files and the agreement.
     main: str = ""

@@ -33,7 +33,7 @@ class Records(Protocol):
         """Call this once for each `CommitNotice`. Until then the record with this key does not move here."""
 
     def shut_out(self, pnns: tuple[int, ...]) -> None:
-        """Exactly these nodes give and get no record any more."""
+        """Stop moving records to and from these nodes. This replaces the previous list."""
 
     def reclaim(self, db_id: int, key: bytes) -> bool:
         """As lmaster, become the dmaster of a record that a shut-out node has. False: try again."""

@@ -25,7 +25,7 @@ cdef uint64_t RSN_LEAP = 0x100000000
 
 
 cdef void outdate(deque[Queued] *queue) noexcept nogil:
-    """Have the packets of nodes in this queue dropped when it is their turn."""
+    """Give the queued packets of other nodes an invalid generation, so that the engine drops them."""
     cdef size_t i
     for i in range(queue.size()):
         if queue[0][i].client_id == 0:

@@ -44,8 +44,9 @@ async def _stand_by(components: Components, request: Request, srvid: int) -> Rep
 
 
 async def _end_transactions(components: Components) -> None:
-    """Drop the clients that were in a transaction when this node lost its place. Others may have committed.
+    """Disconnect the clients that were in a transaction when this node was suspended or left out.
 
+    Other nodes may have committed since, so these clients may have read old records.
     Samba and the `ctdb` tool have different formats for the lock. Both name its holder by a pid of 64 bits.
     """
     state = components.state
@@ -62,8 +63,10 @@ async def _end_transactions(components: Components) -> None:
 
 
 async def _describe(components: Components, database: Database, leader: int, srvid: int) -> RemoteCopy:
-    """Raises StoreError."""
-    reply = await components.freezes.in_turn(database, lambda: _hand_in(components, database, leader, srvid))
+    """Freeze a database, and describe this copy for the leader. Raises StoreError."""
+    reply = await components.freezes.in_turn(
+        database, lambda: _freeze_and_send(components, database, leader, srvid)
+    )
     if not reply.is_good:
         raise StoreError(reply.error)
     generation = database.generation
@@ -75,7 +78,7 @@ async def _describe(components: Components, database: Database, leader: int, srv
     return RemoteCopy(database.db_id, int(database.flags), generation, number, database.name)
 
 
-async def _hand_in(components: Components, database: Database, leader: int, srvid: int) -> Reply:
+async def _freeze_and_send(components: Components, database: Database, leader: int, srvid: int) -> Reply:
     """Freeze a database. The answer has the number for its `RemoteCopy`."""
     freezes = components.freezes
     reply = await freezes.freeze(database)
@@ -95,7 +98,7 @@ async def _hand_in(components: Components, database: Database, leader: int, srvi
 
 async def _set_remote_members(components: Components, request: Request, wanted: VnnMap) -> Reply:
     state = components.state
-    if not _is_leaders(state, request):
+    if not _is_from_leader(state, request):
         return refuse(_NOT_LEADER)
     new = sorted(set(wanted.map) - state.sites.members)
     reason = components.sites.set_members(wanted.generation, wanted.map)
@@ -104,7 +107,7 @@ async def _set_remote_members(components: Components, request: Request, wanted: 
 
 
 async def _reclaim(components: Components, request: Request, wanted: Reclaim) -> Reply:
-    if not _is_leaders(components.state, request):
+    if not _is_from_leader(components.state, request):
         return refuse(_NOT_LEADER)
     if wanted.step not in set(ReclaimStep):
         return refuse(f"there is no step {wanted.step}")
@@ -118,7 +121,7 @@ async def _resume(components: Components, request: Request, members: VnnMap) -> 
     await components.serve_lease.lasting_obstacle(components.runner)
     if reason := _obstacle(components, request, members):
         return refuse(reason)
-    # What this node has wanted a recovery for is over: it begins anew, without volatile records.
+    # Earlier reasons for a recovery no longer apply, because this node begins without volatile records.
     state.recovery_wanted = ""
     await components.freezes.thaw_all()
     if reason := state.recovery_wanted or _obstacle(components, request, members):
@@ -135,7 +138,7 @@ async def _resume(components: Components, request: Request, members: VnnMap) -> 
 def _obstacle(components: Components, request: Request, members: VnnMap) -> str:
     """Why this remote node must not serve, "" if it may."""
     state = components.state
-    if not state.own.is_remote or not _is_leaders(state, request):
+    if not state.own.is_remote or not _is_from_leader(state, request):
         return _NOT_LEADER
     if members.generation != state.generation or not state.membership.map_is_new or state.is_inactive:
         return "this node was stopped meanwhile"
@@ -148,7 +151,7 @@ def _obstacle(components: Components, request: Request, members: VnnMap) -> str:
     return components.serve_lease.obstacle()
 
 
-def _is_leaders(state: State, request: Request) -> bool:
+def _is_from_leader(state: State, request: Request) -> bool:
     return request.pnn == state.leader and request.client is None and not request.control.client_id
 
 

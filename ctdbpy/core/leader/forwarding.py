@@ -29,7 +29,7 @@ from ctdbpy.wire.structures import PullDbExt, TransDb
 BEHIND_BYTES_MAX: Final = 64 << 20
 #: Most bytes of a database that the leader holds in memory for a remote node.
 COPY_BYTES_MAX: Final = 1 << 30
-#: A copy waits for the node after this many buffers, so that a slow line meets no time limit.
+#: The leader waits for the node after this many buffers of a copy, so that no step times out on a slow line.
 BUFFERS_AHEAD: Final = 4
 _PULL: Final = struct.Struct("=II")
 _LATE: Final = Outcome(status=-1, error="the worker did not answer in time")
@@ -47,30 +47,30 @@ class Forwarding:
         self._commits = commits
         self._pnn = pnn
         self._generation = asking.state.generation
-        self._kept: list[tuple[Database, bytes]] = []
+        self._unsent: list[tuple[Database, bytes]] = []
         self._sent: deque[tuple[Database, int, Promise[Reply]]] = deque()
-        self._is_open = False
+        self._may_send = False
         self._behind_bytes = 0
         self._has_overflowed = False
-        self._news: Promise[None] = Promise()
+        self._more_sent: Promise[None] = Promise()
 
     def add(self, database: Database, buffer: bytes) -> None:
         """The leader has stored this commit."""
         self._has_overflowed |= self._behind_bytes > BEHIND_BYTES_MAX
         if not self._has_overflowed:
             self._behind_bytes += len(buffer)
-            self._kept.append((database, buffer))
-        if self._is_open:
+            self._unsent.append((database, buffer))
+        if self._may_send:
             self._flush()
 
     async def send(self) -> None:
         """Send all commits, now and later. Ends only by raising Failed."""
         while not self._has_overflowed:
-            self._is_open = True
+            self._may_send = True
             self._flush()
             if not self._sent:
-                self._news = Promise()
-                await self._news
+                self._more_sent = Promise()
+                await self._more_sent
             for database in await self._refused():
                 await self.replace(database)
                 await self._asking.all([self._pnn], Control.DB_THAW, U32.pack(database.db_id))
@@ -79,7 +79,7 @@ class Forwarding:
     async def replace(self, database: Database, number: int | None = None) -> None:
         """Give the node the leader's copy, and leave that frozen. Raises Failed.
 
-        number: The node has this commit of the same history. If it is the last one, the node keeps its copy.
+        number: The node's last commit. If the leader has no later one, the node keeps its copy.
         """
         asking, pnn = self._asking, self._pnn
         # A procedure of its own, because commits wait for it even if this one is cancelled.
@@ -103,11 +103,11 @@ class Forwarding:
         await asking.in_order(pnn, [*steps, (Control.DB_TRANSACTION_COMMIT, transaction)], at_once=True)
 
     def _flush(self) -> None:
-        kept, self._kept = self._kept, []
+        kept, self._unsent = self._unsent, []
         for database, buffer in kept:
             answer = self._routing.call(self._pnn, Control.UPDATE_RECORD, buffer)
             self._sent.append((database, len(buffer), answer))
-        self._news.resolve(None)
+        self._more_sent.resolve(None)
 
     async def _refused(self) -> list[Database]:
         """Wait for all answers. Returns the databases of refused commits; nothing is sent after a refusal."""
@@ -119,7 +119,7 @@ class Forwarding:
             if reply.error == DISCONNECTED:
                 raise Failed("it cannot be reached")
             if not reply.is_good and database.db_id not in refused:
-                self._is_open = False
+                self._may_send = False
                 refused[database.db_id] = database
                 text = f"node {self._pnn} lacks a commit to {database.name!r}: {reply.error}"
                 self._asking.state.log(LogLevel.NOTICE, text)
@@ -129,13 +129,13 @@ class Forwarding:
         """Read the leader's copy into `parts`. None if the node has the same."""
         state, runner = self._asking.state, self._asking.runner
         # The copy contains these commits.
-        self._behind_bytes -= sum(len(buffer) for each, buffer in self._kept if each is database)
-        self._kept = [each for each in self._kept if each[0] is not database]
+        self._behind_bytes -= sum(len(buffer) for each, buffer in self._unsent if each is database)
+        self._unsent = [each for each in self._unsent if each[0] is not database]
         if database.unhealthy or (number and number == await read_number(state, runner, database)):
             return None
         size = 0
 
-        def came(part: bytes) -> None:
+        def part_arrived(part: bytes) -> None:
             nonlocal size
             size += len(part)
             parts.append(part)
@@ -143,7 +143,7 @@ class Forwarding:
                 job.ended.resolve(Outcome(status=-1, error=f"it has more than {COPY_BYTES_MAX >> 20} MiB"))
 
         limit = _PULL.pack(LMASTER_ANY, state.tunables.rec_buffer_size_limit)
-        job = self._jobs.start(JobKind.PULL, database.db_id, limit, on_part=came)
+        job = self._jobs.start(JobKind.PULL, database.db_id, limit, on_part=part_arrived)
         outcome = await runner.limit(job.ended, self._asking.timeout_s, _LATE)
         self._jobs.stop(job.job_id)
         return outcome

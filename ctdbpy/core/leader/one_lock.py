@@ -89,7 +89,7 @@ class OneLock:
         against = in_favour = 0
         for pnn, profile in state.profiles.items():
             if pnn in state.sites.remote:
-                # What a remote node finds must not stop the main site.
+                # A remote node's view of the lock must not stop the main site.
                 continue
             view, disk = profile.lock, profile.lock_disk
             if pnn == state.pnn:

@@ -48,7 +48,7 @@ async def fetch(asking: ControlRound, routing: Routing, pnn: int) -> Fetched:
     counts: Counter[int] = Counter()
     size = 0
 
-    def came(source: int, buffer: bytes) -> None:
+    def buffer_arrived(source: int, buffer: bytes) -> None:
         nonlocal size
         if source == pnn and len(buffer) >= _BUFFER_HEAD.size and size <= BYTES_MAX:
             size += len(buffer)
@@ -56,7 +56,7 @@ async def fetch(asking: ControlRound, routing: Routing, pnn: int) -> Fetched:
             counts[db_id] += count
             buffers.setdefault(db_id, []).append(buffer)
 
-    srvid = asking.listen(came)
+    srvid = asking.listen(buffer_arrived)
     try:
         answer = routing.call(pnn, Control.STAND_BY, U64.pack(srvid))
         while not answer.done:

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The leader's care for remote nodes. They take no part in recoveries, which would cost many round trips.
+"""How the leader handles remote nodes. They take no part in recoveries, which need many round trips.
 
-Before a recovery, each remote member is stopped and its records are fetched, or its lease has to end. The
-main site then recovers alone, with these records. Afterwards each remote node is taken in while the main site
-serves. It begins without volatile records.
+Before a recovery, the leader stops each remote member and fetches its records, or waits until its lease has
+ended. The main site then recovers alone, with these records. Afterwards the leader takes each remote node in
+while the main site serves. That node begins without volatile records.
 
 If all remote members are lost and nothing else has happened, there is no recovery: the main site takes their
 records back while it serves (`records.reclaims`).
@@ -37,12 +37,13 @@ from ctdbpy.wire.sites import Reclaim, ReclaimStep, RemoteCopy
 from ctdbpy.wire.srvids import SRVID_RECONFIGURE
 from ctdbpy.wire.structures import TransDb, VnnMap
 
-#: Waits before a node is taken in, by the number of its failures in a row. The last one repeats.
+#: How long a node waits to be taken in, by the number of its failures in a row. The last value repeats.
 WAITS_S: Final = (0.0, 0.0, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
 #: A member's failures are forgotten after this time.
 STEADY_S: Final = 3.0
 #: From this many failures in a row, administrators are told.
-TROUBLE: Final = 4
+FAILURES_TO_REPORT: Final = 4
+#: Nodes are admitted one at a time. A node that waits for its turn checks at this interval.
 _TURN_S: Final = 0.02
 
 
@@ -50,19 +51,20 @@ _TURN_S: Final = 0.02
 class _Remote:
     """What this leader knows about one remote node."""
 
-    #: It may serve, or have records that count. A new leader has to assume so.
+    #: The node may serve, or have records that count. A new leader has to assume so.
     may_hold: bool = True
-    #: It has confirmed that it serves.
-    is_in: bool = False
-    #: It did not stand by. The next recovery goes on without it, when its lease has ended.
+    #: The node has confirmed that it serves.
+    is_serving: bool = False
+    #: STAND_BY has failed. The next recovery goes on without the node, when its lease has ended.
     is_given_up: bool = False
     #: A recovery was made for databases that only this node has.
-    has_brought: bool = False
+    has_caused_recovery: bool = False
     failures: int = 0
     fetched: Fetched | None = None
     #: By database: the generation of its copy, if that has the same history as the main site's.
     current: Mapping[int, int] = field(default_factory=dict)
-    tending: Procedure[None] | None = None
+    #: Takes the node in, and then sends it commits.
+    procedure: Procedure[None] | None = None
     forwarding: Forwarding | None = None
 
 
@@ -87,10 +89,10 @@ class RemoteNodes:
         self._nodes: dict[int, _Remote] = {}
         #: The generation into which nodes are taken. Invalid until this leader's next recovery is done.
         self._generation = INVALID_GENERATION
-        #: By database: how often it had been thawed then. A wipe or a restore thaws it again.
+        #: By database: how often it had been thawed after that recovery. A wipe or restore thaws it again.
         self._thaws: dict[int, int] = {}
-        #: `reason`, if that is the loss of a member and its records may be taken back without a recovery.
-        self._loss = ""
+        #: Equals `reason` if a member is lost, and its records may be taken back without a recovery.
+        self._reclaim_reason = ""
         self._rounds = 0
         self._is_admitting = False
         #: Why a recovery is needed although the main site serves, "" if none is.
@@ -104,7 +106,7 @@ class RemoteNodes:
             return
         for pnn in sorted(self._nodes.keys() - remote):
             self._end_lease(pnn)
-            self._stop_tending(self._nodes.pop(pnn))
+            self._cancel_procedure(self._nodes.pop(pnn))
             state.trouble(f"remote node {pnn}", "")
         if not leads:
             self._generation, self.reason = INVALID_GENERATION, ""
@@ -118,19 +120,19 @@ class RemoteNodes:
                 self._end_lease(pnn)
             if not peer.is_active:
                 self.lost(pnn, "it is stopped or banned" if peer.is_connected else "it cannot be reached")
-                self._stop_tending(node)
-            elif node.tending is None and self._is_open and pnn in sites.round_trip_s:
-                node.tending = self._runner.spawn(f"take in node {pnn}", self._tend(pnn, node))
+                self._cancel_procedure(node)
+            elif node.procedure is None and self._may_take_in and pnn in sites.round_trip_s:
+                node.procedure = self._runner.spawn(f"take in node {pnn}", self._take_in_and_keep(pnn, node))
 
     def lost(self, pnn: int, why: str) -> None:
         """If this node is a remote member, the main site has to take its records back."""
         if pnn in self._nodes and pnn in self._state.sites.members and not self.reason:
-            self.reason = self._loss = f"remote node {pnn} does not take part any more: {why}"
+            self.reason = self._reclaim_reason = f"remote node {pnn} does not take part any more: {why}"
             self._nodes[pnn].failures += 1
 
     def asks_for_recovery(self, pnn: int) -> None:
-        """A request that a remote node has sent before it was taken in is outdated."""
-        if pnn in self._nodes and self._nodes[pnn].is_in:
+        """Count a remote member as lost. A request that it sent before it was taken in is ignored."""
+        if pnn in self._nodes and self._nodes[pnn].is_serving:
             self.lost(pnn, "it asks for a recovery")
 
     # -- around a recovery --------------------------------------------------------------------------
@@ -141,7 +143,7 @@ class RemoteNodes:
             return False
         self.reason = self.reason or reason
         for node in self._nodes.values():
-            self._stop_tending(node)
+            self._cancel_procedure(node)
         due = [
             pnn for pnn in self._unstopped() if pnn in self._state.linked and not self._nodes[pnn].is_given_up
         ]
@@ -149,19 +151,19 @@ class RemoteNodes:
         return bool(due)
 
     def wait_s(self) -> float:
-        """Seconds until no node that was not stopped can serve."""
+        """Seconds until the leases have ended of all remote nodes that the leader could not stop."""
         return max(map(self._state.remote_lease_s, self._unstopped()), default=0.0)
 
     def can_reclaim(self, reason: str) -> bool:
         """True if the only reason for a recovery is that all remote members are lost."""
         state = self._state
-        is_calm = not state.is_recovering and state.generation == self._generation
-        return is_calm and reason == self._loss and not self.fetched()
+        is_serving = not state.is_recovering and state.generation == self._generation
+        return is_serving and reason == self._reclaim_reason and not self.fetched()
 
     async def reclaim(self) -> None:
         """Have the main site take back the records of the remote members. Their leases must have ended."""
         state, asking = self._state, self._asking()
-        began_s, reason, self._loss = state.now_s, self._loss, ""
+        began_s, reason, self._reclaim_reason = state.now_s, self._reclaim_reason, ""
         lost = state.sites.members
         nodes = sorted(state.membership.taken_in | {state.pnn, *state.lmasters})
         try:
@@ -224,38 +226,38 @@ class RemoteNodes:
             sites.leased.remove(pnn)
             sites.leased_until_s[pnn] = state.now_s + state.silence_s + sites.extra_s.get(pnn, EXTRA_MAX_S)
 
-    def _stop_tending(self, node: _Remote) -> None:
-        if node.tending is not None:
-            node.tending.cancel()
-        node.tending, node.forwarding, node.is_in = None, None, False
+    def _cancel_procedure(self, node: _Remote) -> None:
+        if node.procedure is not None:
+            node.procedure.cancel()
+        node.procedure, node.forwarding, node.is_serving = None, None, False
 
     # -- taking a node in ---------------------------------------------------------------------------
 
     @property
-    def _is_open(self) -> bool:
+    def _may_take_in(self) -> bool:
         state = self._state
         return not self.reason and not state.is_recovering and state.generation == self._generation
 
-    async def _tend(self, pnn: int, node: _Remote) -> None:
+    async def _take_in_and_keep(self, pnn: int, node: _Remote) -> None:
         """Take a node in, and send it commits for as long as it is a member."""
         state = self._state
         if wait_s := WAITS_S[min(node.failures, len(WAITS_S) - 1)]:
             self._end_lease(pnn)
             await self._runner.sleep(wait_s)
         try:
-            if self._is_open:
+            if self._may_take_in:
                 await self._take_in(pnn, node)
         except Failed as failure:
             text = f"remote node {pnn} cannot take part: {failure}"
             state.log(LogLevel.WARNING if node.failures else LogLevel.INFO, text)
             if pnn in state.sites.members:
                 self.lost(pnn, str(failure))
-            elif self._is_open:
+            elif self._may_take_in:
                 node.failures += 1
-            if node.failures >= TROUBLE:
+            if node.failures >= FAILURES_TO_REPORT:
                 state.trouble(f"remote node {pnn}", text)
-        node.tending = None
-        self._stop_tending(node)
+        node.procedure = None
+        self._cancel_procedure(node)
 
     async def _take_in(self, pnn: int, node: _Remote) -> None:
         state, asking = self._state, self._asking()
@@ -287,7 +289,7 @@ class RemoteNodes:
         reply = (await asking.in_order(pnn, steps, at_once=True))[0]
         copies = {each.db_id: each for each in copies_in(reply, pnn)}
         await self._attach_here(asking, copies.values())
-        await self._keep_only_copies(pnn, node, copies.values())
+        await self._save_sole_copies(pnn, node, copies.values())
 
         async def prepare(database: Database) -> None:
             copy = copies.get(database.db_id)
@@ -310,14 +312,19 @@ class RemoteNodes:
     def _was_replaced(self, db_id: int) -> bool:
         return self._state.databases[db_id].thaws != self._thaws.get(db_id, 0)
 
-    async def _keep_only_copies(self, pnn: int, node: _Remote, copies: Collection[RemoteCopy]) -> None:
+    async def _save_sole_copies(self, pnn: int, node: _Remote, copies: Collection[RemoteCopy]) -> None:
         """If the main site has no commit of a database that the node has, recover with the node's copy."""
         state = self._state
         for copy in copies:
-            if node.has_brought or is_volatile(copy) or not copy.number or self._was_replaced(copy.db_id):
+            if (
+                node.has_caused_recovery
+                or is_volatile(copy)
+                or not copy.number
+                or self._was_replaced(copy.db_id)
+            ):
                 continue
             if await read_number(state, self._runner, state.databases[copy.db_id]) == 0:
-                node.has_brought = node.may_hold = True
+                node.has_caused_recovery = node.may_hold = True
                 self.reason = self.reason or f"only remote node {pnn} has the records of {copy.name!r}"
                 raise Failed(self.reason)
 
@@ -351,19 +358,20 @@ class RemoteNodes:
                     members, Control.SET_REMOTE_MEMBERS, VnnMap(generation, tuple(before)).pack()
                 )
             raise
-        node.is_in, node.has_brought = True, False
+        node.is_serving, node.has_caused_recovery = True, False
 
     async def _watch(self, pnn: int, node: _Remote) -> None:
         """Ask a member regularly whether it still serves."""
         state = self._state
         steady_s = state.now_s + STEADY_S
-        while (await self._routing.call(pnn, Control.GET_RECMODE)).status == RecoveryMode.NORMAL:
+        while (reply := await self._routing.call(pnn, Control.GET_RECMODE)).status == RecoveryMode.NORMAL:
             if state.now_s >= steady_s:
                 node.failures = 0
             await self._runner.sleep(max(state.tunables.recover_interval, 1))
-        self.lost(pnn, "it does not serve")
+        self.lost(pnn, reply.error or "it does not serve")
 
     def stored(self, database: Database, buffer: bytes) -> None:
+        """The leader has stored a commit: send it on to the remote nodes."""
         for node in self._nodes.values():
             if node.forwarding is not None:
                 node.forwarding.add(database, buffer)

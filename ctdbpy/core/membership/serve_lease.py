@@ -202,7 +202,7 @@ class ServeLease:
         """How many other nodes have to confirm that they hear this one."""
         state = self._state
         if state.own.is_remote:
-            # Only its leader gives a remote node a lease. Without a leader it needs one that none can give.
+            # Only its leader gives a remote node a lease. Without a leader, 1 is never reached.
             return 0 if leads else 1
         if state.sites.remote:
             leased = tuple(pnn for pnn in leased if pnn not in state.sites.remote)

@@ -21,7 +21,7 @@ from ctdbpy.core.state import State
 #: A promotion raises the agreement's number beyond the next multiple of this. The old main site may have made
 #: changes that the promoted one does not know, but not that many.
 PROMOTION: Final = 1_000_000
-#: Keeps the numbers of two sites apart that are promoted without knowing of each other.
+#: Two sites that are promoted without knowing of each other get numbers that differ by at least this.
 _PER_NODE: Final = 1000
 
 
@@ -72,7 +72,7 @@ class Sites:
         return await self._agreements.take(Agreement(number, rule))
 
     def settle(self) -> None:
-        """Learn agreements from other nodes. Stop serving if nodes have changed sides."""
+        """Learn agreements from other nodes. Stop serving if nodes have joined or left the main site."""
         state = self._state
         if self._profile_changes != state.profile_changes:
             self._profile_changes = state.profile_changes

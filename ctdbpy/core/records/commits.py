@@ -30,7 +30,7 @@ ENDED_BY_RECOVERY: Final = "trans3 commit ended by recovery"
 #: Status of the answer to COMMIT_HERE if nothing was stored anywhere: the node may try again.
 NOT_BEGUN: Final = 3
 #: Stands for the client of a remote node in `Database.committing`.
-_ELSEWHERE: Final = -1
+_REMOTE_CLIENT: Final = -1
 #: How often the commit of a remote client looks whether its node takes part again.
 _AGAIN_S: Final = 0.05
 
@@ -151,11 +151,11 @@ class Commits:
             return refuse(f"cannot {what}: that node does not take part under this leader")
         if state.is_recovering or present is None:
             return refuse(f"cannot {what}: it is frozen", NOT_BEGUN)
-        if reason := self._cannot(_ELSEWHERE, database):
+        if reason := self._cannot(_REMOTE_CLIENT, database):
             return refuse(f"cannot {what}: {reason}")
         if (number := number_after(buffer)) not in (None, present + 1):
             return refuse(f"cannot {what}: commit {number} does not follow commit {present}")
-        if failed := await self._store_on_main_site(database, buffer, _ELSEWHERE):
+        if failed := await self._store_on_main_site(database, buffer, _REMOTE_CLIENT):
             state.want_recovery(f"{what} failed on {failed}")
         return refuse(ENDED_BY_RECOVERY) if failed else OK
 
@@ -218,7 +218,7 @@ class Commits:
             return f"it is unhealthy: {database.unhealthy}"
         if database.committing:
             return "another commit is under way"
-        if client_id != _ELSEWHERE and any(
+        if client_id != _REMOTE_CLIENT and any(
             each.committing == client_id for each in self._state.databases.values()
         ):
             return "this client has a commit under way"

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Takes back the records of lost remote nodes, while all other records are served.
 
-Each record that went to a remote node passed its lmaster, which has kept a copy. That becomes the record.
+Each record that went to a remote node passed its lmaster, which has kept a copy. That copy counts again.
 The leader has all nodes of the main site do each step before any does the next. If a step fails, it recovers.
 
 Source: docs/decisions/020.
@@ -21,7 +21,7 @@ from ctdbpy.core.state import Database, State
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.sites import ReclaimStep
 
-#: The time for one step. A recovery is faster if there are so many records.
+#: The time limit for one step. With so many records that a step takes longer, a recovery is faster.
 LIMIT_S: Final = 5.0
 _PAUSE_S: Final = 0.001
 _TRAVERSE: Final = struct.Struct("=IIB")
@@ -63,6 +63,7 @@ class Reclaims:
             # Packets that are under way must not arrive after the node has entered this generation again.
             state.emit(Disconnect(pnn, "the leader goes on without it"))
         self._found.clear()
+        # One search at a time, so that clients keep their share of the processors.
         for database in [each for each in state.databases.values() if each.is_volatile]:
             for pnn in lost:
                 if problem := await self._search(database, pnn, until_s):

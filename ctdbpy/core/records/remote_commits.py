@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Commits reach remote nodes late, because no commit waits for them. This is what makes that safe.
+"""Keeps transactions on remote nodes correct, although commits reach these nodes late.
 
 A transaction must not begin with old records. Its client first takes the lock of the database, which is a
 record, and comes by way of an lmaster. Each lmaster announces a commit to remote members before it confirms
@@ -22,7 +22,7 @@ from ctdbpy.wire.sites import CommitNotice, transaction_lock_key
 from ctdbpy.wire.srvids import SRVID_COMMITTED
 
 #: How often a node that waits for a commit looks whether a copy of the database has brought it.
-_LOOK_S: Final = 0.05
+_POLL_S: Final = 0.05
 
 T = TypeVar("T")
 
@@ -35,20 +35,20 @@ class RemoteCommits:
         self._runner = runner
         #: Called with each commit that this node of the main site has stored, in their order.
         self._on_stored = on_stored
-        #: By database: the end of the last act that `in_turn` was given.
+        #: By database: resolved when the last action that was queued with `in_turn` has ended.
         self._turns: dict[int, Promise[None]] = {}
         #: By database: its generation when a commit may have been stored into the wrong copy.
         self._doubts: dict[int, int] = {}
         #: By database: notices of commits that are not here yet, oldest first.
         self._notices: dict[int, list[CommitNotice]] = {}
-        self._news: Promise[None] = Promise()
+        self._next_stored: Promise[None] = Promise()
 
     def begin(self) -> None:
         """Listen to notices."""
         self._state.listen(SRVID_COMMITTED, self._announced)
 
     async def in_turn(self, database: Database, act: Callable[[], Awaitable[T]]) -> T:
-        """Do something while no commit is being stored. The caller must not be cancelled."""
+        """Run `act` while no commit to this database is being stored. The caller must not be cancelled."""
         before, mine = self._turns.get(database.db_id), Promise[None]()
         self._turns[database.db_id] = mine
         try:
@@ -117,9 +117,9 @@ class RemoteCommits:
         while state.now_s < until_s and state.generation == generation:
             if not database.session and (await read_number(state, self._runner, database) or 0) >= number:
                 return True
-            if self._news.done:
-                self._news = Promise()
-            await self._runner.limit(self._news, _LOOK_S, None)
+            if self._next_stored.done:
+                self._next_stored = Promise()
+            await self._runner.limit(self._next_stored, _POLL_S, None)
         return False
 
     async def _store_next(
@@ -137,7 +137,7 @@ class RemoteCommits:
         if database.thaws != thaws:
             self._doubts[database.db_id] = database.generation
             state.want_recovery(f"{database.name!r} was frozen during a commit")
-        self._news.resolve(None)
+        self._next_stored.resolve(None)
         return reply
 
     def _announced(self, _pnn: int, data: bytes) -> None:
@@ -153,7 +153,7 @@ class RemoteCommits:
         self._notices.setdefault(notice.db_id, []).append(notice)
 
     async def _wait(self, database: Database) -> None:
-        """Let the lock of a database in when all announced commits are here."""
+        """Let clients have the database's transaction lock when all announced commits have arrived."""
         state, notices = self._state, self._notices[database.db_id]
         while notices:
             notice = notices[0]
