@@ -42,6 +42,10 @@ PASSWORDS = 7
 PASSWORD_LIMIT_S = 5.0
 #: How long the line works between two cuts.
 WHOLE_S = 4.0
+CUT_FIGURES = (
+    *("held s", "held max s", "others s", "others max s", "back s"),
+    *("commits kept", "bans", "death s", "held / death"),
+)
 _BANS = ("banned for", "Banning this node")
 
 
@@ -166,23 +170,20 @@ def ask_cuts(stage: SiteStage, options: argparse.Namespace) -> Figures:
         time.sleep(WHOLE_S)
         stage.workers[REMOTE].ask("change", key="held")
         stage.cut()
-        held_s.append(stage.workers[MAIN[0]].ask("change", key="held")["longest_s"])
+        held_s.append(stage.workers[MAIN[0]].ask("wait_for", key="held")["longest_s"])
         stage.mend()
+        if held_s[-1] == float("inf") and not is_ours:
+            # Debian's daemons make no recovery for a lost node that is not in the map.
+            waited_s = max(finish(worker)["longest_s"] for worker in others)
+            return dict.fromkeys(CUT_FIGURES, float("nan")) | {"held s": held_s[-1], "others s": waited_s}
         mended_s = time.monotonic()
         stage.wait_whole()
         back_s.append(time.monotonic() - mended_s)
         others_s.append(max(finish(worker)["longest_s"] for worker in others))
     checked = stage.check_history("cuts.tdb", [finish(writer) for writer in writers]) if writers else 0
-    return {
-        "held s": median(held_s),
-        "held max s": max(held_s),
-        "others s": median(others_s),
-        "others max s": max(others_s),
-        "back s": median(back_s),
-        "commits kept": checked,
-        "bans": stage.count_in_logs(*_BANS),
-        "death s": _death_s(stage),
-    }
+    bans, death_s = stage.count_in_logs(*_BANS), _death_s(stage)
+    waits = (median(held_s), max(held_s), median(others_s), max(others_s), median(back_s))
+    return dict(zip(CUT_FIGURES, (*waits, checked, bans, death_s, median(held_s) / death_s), strict=True))
 
 
 def _death_s(stage: SiteStage) -> float:
@@ -221,7 +222,7 @@ QUESTIONS = {
     "locks": (ask_locks, dict.fromkeys(("to remote", "to main", "queued remote", "queued main"), 2.0)),
     "commits": (ask_commits, {"median s": 0.5, "password out s": 1.0, "password in s": 1.0}),
     "endure": (ask_endure, {"false deaths": 0.0}),
-    "cuts": (ask_cuts, {"bans": 0.0}),
+    "cuts": (ask_cuts, {"bans": 0.0, "held / death": 1.0}),
 }
 
 

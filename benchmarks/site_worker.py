@@ -20,6 +20,8 @@ from ctdbpy.wire.constants import DbFlag
 
 PAUSE_S = 0.005
 HOLD_LIMIT_S = 300.0
+#: Twice the time after which Debian's daemon takes a node for dead.
+RECORD_LIMIT_S = 60.0
 
 
 class Worker:
@@ -70,7 +72,7 @@ class Worker:
     def change(self, key: str, *, repeats: bool = False, pause_s: float = PAUSE_S) -> dict[str, Any]:
         """Add one to the counter in a volatile record. Returns the last value and the longest wait."""
         longest_s = 0.0
-        with Connection(timeout_s=120.0) as connection:
+        with Connection(timeout_s=RECORD_LIMIT_S) as connection:
             database = attach(connection, "sites.tdb", DbFlag(0))
             with open_file(connection, database) as tdb:
                 while True:
@@ -81,6 +83,16 @@ class Worker:
                     longest_s = max(longest_s, time.monotonic() - began_s)
                     if not repeats or _is_told(pause_s):
                         return {"value": value, "longest_s": longest_s}
+
+    def wait_for(self, key: str) -> dict[str, Any]:
+        """Like one `change`, but the wait counts as endless if the record does not come in time."""
+        began_s = time.monotonic()
+        try:
+            return self.change(key)
+        except ClientError:
+            if time.monotonic() - began_s < RECORD_LIMIT_S:
+                raise
+            return {"longest_s": float("inf")}
 
     def log_in(self, address: str, login: Sequence[str]) -> dict[str, Any]:
         """Try once to log in to smbd."""
