@@ -35,8 +35,9 @@ class Session:
         self.database = database
         self.is_frozen = database.is_frozen
         self.in_transaction = False
-        # The open transaction has changes, which are not in the file yet.
-        self._has_changes = False
+        # libtdb has begun the transaction. It copies the table of chains for that, so this waits
+        # for the first change: many databases stay empty in a recovery.
+        self._is_started = False
         # Content of a TDB in memory before its transaction. libtdb has no transactions for these.
         self._before: dict[bytes, bytes] = {}
         self._merge: Merge | None = None
@@ -118,7 +119,7 @@ class Session:
             total += count
 
     def _push(self, task: jobs.Push) -> tuple[int, list[bytes]]:
-        self._has_changes = True
+        self._start()
         return bulk.push(
             self.tdb,
             task.buffer,
@@ -148,7 +149,8 @@ class Session:
                 self._need_transaction("commit")
                 self.in_transaction = False
                 self._before.clear()
-                if not self.tdb.is_in_memory:
+                if self._is_started:
+                    self._is_started = False
                     self.tdb.transaction_commit(frozen=True)
             case Kind.CANCEL:
                 self._need_transaction("cancel")
@@ -157,7 +159,7 @@ class Session:
             case Kind.WIPE:
                 self._need_transaction("wipe")
                 if not are_empty(self._chain_starts()):
-                    self._has_changes = True
+                    self._start()
                     self.tdb.wipe_all()
             case Kind.CHECK:
                 with self._marked():
@@ -189,19 +191,22 @@ class Session:
             self._cancel()
         if self.tdb.is_in_memory:
             self._before = dict(self.tdb.traverse())
-        else:
-            self.tdb.transaction_start(frozen=True)
         self.in_transaction = True
-        self._has_changes = False
+
+    def _start(self) -> None:
+        if not (self._is_started or self.tdb.is_in_memory):
+            self.tdb.transaction_start(frozen=True)
+            self._is_started = True
 
     def _cancel(self) -> None:
-        if not self.tdb.is_in_memory:
+        if self._is_started:
+            self._is_started = False
             self.tdb.transaction_cancel(frozen=True)
-            return
-        self.tdb.wipe_all()
-        for key, value in self._before.items():
-            self.tdb.store(key, value)
-        self._before.clear()
+        elif self.tdb.is_in_memory:
+            self.tdb.wipe_all()
+            for key, value in self._before.items():
+                self.tdb.store(key, value)
+            self._before.clear()
 
     def thaw(self) -> None:
         """Drop merged records and cancel an open transaction. Done before the locks are released."""
@@ -213,7 +218,7 @@ class Session:
 
     def _chain_starts(self) -> bytes | None:
         """Which chains are empty; None if the file cannot tell that now."""
-        if not self.is_frozen or self.tdb.is_in_memory or (self.in_transaction and self._has_changes):
+        if not self.is_frozen or self.tdb.is_in_memory or self._is_started:
             return None
         return chain_starts(self.tdb)
 
@@ -224,7 +229,7 @@ class Session:
     def _marked(self) -> AbstractContextManager[None]:
         # Mark the locks, which another process holds for this one. Without that, reading would wait for them.
         # A transaction has them already.
-        if self.is_frozen and not self.in_transaction and not self.tdb.is_in_memory:
+        if self.is_frozen and not self._is_started and not self.tdb.is_in_memory:
             return _mark(self.tdb)
         return nullcontext()
 
