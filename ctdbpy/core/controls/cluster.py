@@ -7,6 +7,7 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager
 from ctdbpy.core.events.events import EventResult
+from ctdbpy.core.leader.generations import is_later
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.core.state import NOBODY
@@ -94,11 +95,16 @@ def _vnnmap(components: Components, _request: Request, _value: None) -> Reply:
 async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) -> Reply:
     """Take a new map, as soon as no node outside of it can have a lease from this node any more."""
     state = components.state
+    leader, generation = state.leader, state.generation
     while not (obstacle := _not_for_this_node(components, request)):
         wait_s = components.serve_lease.leave_out(wanted.map)
         if wait_s <= 0:
             break
         await components.runner.limit(components.serve_lease.sight_changes(), wait_s, None)
+        if state.generation != generation and is_later(state.generation, wanted.generation):
+            return refuse("a later recovery has brought its map")
+        if request.pnn == leader == state.pnn and not state.is_leader:
+            return refuse("this node leads no more")
     if obstacle:
         return refuse(obstacle)
     if not wanted.map or any(state.peer(pnn) is None for pnn in wanted.map):
