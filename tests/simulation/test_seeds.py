@@ -55,8 +55,6 @@ FOUND_BY_CAMPAIGNS = [
 #: The same, from runs in which nodes had wrong cluster locks at times.
 FOUND_WITH_ODD_LOCKS = [
     runs.Wanted(9000036, 3, CAMPAIGN_FAULTS, fencing=True, odd_locks=True),
-    # A former leader took its own map late, after that of the next leader.
-    runs.Wanted(110107, 4, 6, addresses=2, resizing=True),
 ]
 _FREEZES = ("stop_and_pause", "pause_in_recovery", "long_pause", "isolate", "revive")
 #: The same, with a fence command.
@@ -154,6 +152,10 @@ def test_seeds_of_campaigns_that_found_a_mistake_pass(nodes: int, seed: int) -> 
 @pytest.mark.parametrize("wanted", FOUND_WITH_FENCING, ids=lambda wanted: str(wanted.seed))
 def test_seeds_that_fenced_too_few_or_too_many_pass(wanted: runs.Wanted) -> None:
     _replay(wanted)
+
+
+def test_a_former_leader_does_not_take_its_own_map_after_the_next_one() -> None:
+    _replay(runs.Wanted(110107, 4, 6, addresses=2, resizing=True))
 
 
 @pytest.mark.parametrize("wanted", FOUND_WITH_ODD_LOCKS, ids=lambda wanted: str(wanted.seed))
