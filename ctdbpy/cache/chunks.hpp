@@ -85,10 +85,10 @@ class Chunks {
         NodePtr parent = node.parent.lock();
         if (!parent || !parent->directory) return;
         double now = now_s();
-        bool is_in_ordere_of_many = now - parent->file_opened_s < 2 && parent->next_read != node.place;
+        bool is_one_of_many = now - parent->file_opened_s < 2 && parent->next_read != node.place;
         parent->file_opened_s = now;
         parent->next_read = node.place;
-        if (!is_in_ordere_of_many || core_.source->is_cut() || core_.readers.waiting() > WAITING_MAX) return;
+        if (!is_one_of_many || core_.source->is_cut() || core_.readers.waiting() > WAITING_MAX) return;
         auto take = [&](const Entry &entry) {
             const NodePtr &sibling = entry.node;
             if (!sibling || sibling->draft || !sibling->attr.is_file() || sibling->attr.size > DataFile::CHUNK) return;

@@ -35,7 +35,7 @@ NFSv4 { RecoveryBackend = fs; RecoveryRoot = /var/lib/ctdb/ganesha; Graceless = 
 EXPORT {
     Export_Id = 1; Filesystem_Id = 77.1; Path = /cluster/share; Pseudo = /share;
     Access_Type = RW; Squash = No_Root_Squash; SecType = sys; Protocols = 3;
-    Attr_Expiration_Time = 0;
+    Attr_Expiration_Time = 0; MaxOffsetWrite = 1000000000000000;
     FSAL { Name = VFS; }
 }
 """

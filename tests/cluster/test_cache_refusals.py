@@ -23,14 +23,11 @@ def outcome(call, *arguments):
         return errno.errorcode[error.errno]
     return "done"
 """
+#: The offset is beyond the export's MaxOffsetWrite.
 WRITE_REFUSED = """
-os.seteuid(1234)
 one, other = (os.open("refused", os.O_WRONLY | os.O_CREAT, 0o600) for _ in range(2))
-os.seteuid(0)
-os.chown(f"{sys.argv[1]}/refused", 0, 0)
-os.write(one, b"text")
+os.pwrite(one, b"text", 1 << 50)
 seen = [outcome(os.close, other), outcome(os.close, os.dup(one)), outcome(os.fsync, one)]
-os.chown(f"{sys.argv[1]}/refused", 1234, 0)
 print(json.dumps([*seen, outcome(os.pwrite, one, b"text", 0), outcome(os.close, one)]))
 """
 RENAME_REFUSED = """
@@ -51,7 +48,7 @@ def stage() -> Iterator[Stage]:
 
 def test_fsync_reports_a_refused_write_although_other_descriptors_were_closed_first(stage: Stage) -> None:
     with stage.mounted(host=SERVER):
-        assert stage.run(OUTCOME + WRITE_REFUSED, SHARE, host=SERVER) == ["EACCES"] * 3 + ["done"] * 2
+        assert stage.run(OUTCOME + WRITE_REFUSED, host=SERVER) == ["EFBIG"] * 3 + ["done"] * 2
     assert (stage.share / "refused").read_text() == "text"
 
 
