@@ -17,7 +17,7 @@ import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, Final, Protocol
+from typing import IO, Any, Final, Protocol
 
 from ctdbpy.client.cluster_backups import manifest as manifests
 from ctdbpy.client.cluster_backups.manifest import Damaged, Manifest, Member
@@ -59,7 +59,7 @@ class Draft:
     def write(self, file: IO[bytes], manifest: Manifest, compression: int = SMALL) -> None:
         """Write the manifest and all members that it names. Raises OSError."""
         with (
-            gzip.GzipFile(filename="", mode="wb", compresslevel=compression, fileobj=file) as packed,
+            _Packer(file, compression) as packed,
             tarfile.open(fileobj=packed, mode="w|", format=tarfile.USTAR_FORMAT, encoding="utf-8") as tar,
         ):
             data = manifest.encode()
@@ -69,6 +69,23 @@ class Draft:
                 stream = io.BytesIO(content) if isinstance(content, bytes) else content
                 stream.seek(0)
                 tar.addfile(_entry(member.name, member.size), stream)
+
+
+class _Packer(io.RawIOBase):
+    """Writes gzip's format. After a failed write, Python 3.13's own writer prints a traceback."""
+
+    def __init__(self, file: IO[bytes], compression: int) -> None:
+        self._file = file
+        self._packer = zlib.compressobj(compression, wbits=16 + zlib.MAX_WBITS)
+
+    def write(self, data: Any, /) -> int:
+        self._file.write(self._packer.compress(data))
+        return len(data)
+
+    def close(self) -> None:
+        if not self.closed:
+            super().close()
+            self._file.write(self._packer.flush())
 
 
 class Archive:
