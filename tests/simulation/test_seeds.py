@@ -55,6 +55,7 @@ FOUND_BY_CAMPAIGNS = [
 #: The same, from runs in which nodes had wrong cluster locks at times.
 FOUND_WITH_ODD_LOCKS = [
     runs.Wanted(9000036, 3, CAMPAIGN_FAULTS, fencing=True, odd_locks=True),
+    runs.Wanted(120052, 3, 6, addresses=3, fencing=True, odd_locks=True),
 ]
 _FREEZES = ("stop_and_pause", "pause_in_recovery", "long_pause", "isolate", "revive")
 #: The same, with a fence command.

@@ -124,6 +124,11 @@ class ClusterLock:
         return bool(self._state.cluster_lock)
 
     @property
+    def is_unmounted(self) -> bool:
+        """True if the lock file lay on a shared file system, and now lies on a disk of this host."""
+        return self._was_shared and bool(self._state.lock.disk)
+
+    @property
     def is_held(self) -> bool:
         return self._hold is Hold.HELD
 
@@ -290,11 +295,11 @@ class ClusterLock:
     def _tried(self, answer: LockAnswered) -> None:
         state = self._state
         took_s = state.now_s - self._began_s
+        self._note_disk(answer)
         if answer.outcome is LockOutcome.HELD and answer.disk and self._was_shared:
             state.emit(DropLock(answer.attempt))
             text = f"it lies on a disk of this host now ({answer.disk}): mount the cluster file system"
             answer = LockAnswered(answer.attempt, LockOutcome.ERROR, text, answer.disk)
-        self._note_disk(answer)
         match answer.outcome:
             case LockOutcome.HELD:
                 self._hold = Hold.HELD

@@ -182,6 +182,9 @@ class OneLock:
                 self._doubt("most other nodes could take it as well while this node led")
             elif self._lock.is_held:
                 self._renew()
+            elif self._lock.is_unmounted and self._is_mounted_elsewhere():
+                # It leads by the majority alone, so no other node can find out that its lock is wrong.
+                self._doubt("other nodes still have it on a shared file system")
             return
         theirs = state.profiles.get(leader)
         if state.lock.view == seen(leader):
@@ -196,6 +199,11 @@ class OneLock:
                 self._doubt(f"leader {leader} has one")
             elif theirs.lock == NO_LOCK:
                 self._trust()
+
+    def _is_mounted_elsewhere(self) -> bool:
+        state = self._state
+        others = (state.profiles.get(pnn) for pnn in state.main_active() if pnn != state.pnn)
+        return any(each is not None and each.lock != NO_LOCK and not each.lock_disk for each in others)
 
     def _doubt(self, evidence: str) -> None:
         state = self._state
