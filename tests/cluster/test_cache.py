@@ -8,7 +8,6 @@ import os
 import shutil
 import signal
 import sys
-import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -241,30 +240,47 @@ def test_a_change_at_the_main_site_is_seen_when_answers_are_too_old(stage: Stage
         assert time.monotonic() - changed_s < 5
 
 
+#: The kernel lets a read overlap a write, so the server itself could send a mixture. It is paused meanwhile.
+CHANGE_ALWAYS = """
+import os, signal, sys, time
+from pathlib import Path
+os.chdir(sys.argv[1])
+server, turn = int(sys.argv[2]), 0
+def is_paused():
+    try:
+        return all(") T " in each.read_text() for each in Path(f"/proc/{server}/task").glob("*/stat"))
+    except OSError:  # a thread has ended
+        return False
+while not os.path.exists("enough"):
+    turn += 1
+    content = bytes([turn % 250 + 1]) * 200_000
+    Path("next").write_bytes(content)
+    os.rename("next", "replaced")
+    os.kill(server, signal.SIGSTOP)
+    while not is_paused():
+        os.sched_yield()
+    with open("rewritten", "r+b", buffering=0) as file:
+        file.write(content)
+    os.kill(server, signal.SIGCONT)
+    time.sleep(0.01)
+os.unlink("enough")
+assert turn > 10
+"""
+
+
 def test_files_that_change_never_read_as_a_mixture(stage: Stage) -> None:
     """One is replaced, one is rewritten in place by a single write."""
-    is_over = threading.Event()
-
-    def change() -> None:
-        turn = 0
-        while not is_over.wait(0.01):
-            turn += 1
-            content = bytes([turn % 250 + 1]) * 200_000
-            (stage.share / "next").write_bytes(content)
-            (stage.share / "next").rename(stage.share / "replaced")
-            with (stage.share / "rewritten").open("r+b", buffering=0) as file:
-                file.write(content)
-
+    assert stage.server is not None
     for name in ("replaced", "rewritten"):
         (stage.share / name).write_bytes(b"0" * 200_000)
     with stage.mounted("--max-age", "0.1"):
-        changing = threading.Thread(target=change)
-        changing.start()
+        argv = [sys.executable, "-c", CHANGE_ALWAYS, SHARE, str(stage.server.pid)]
+        changing = stage.lab.spawn(SERVER, argv, stage.lab.path(SERVER, "/tmp/changing.log"))
         try:
             assert stage.run(READ_ALWAYS, "5") > 10
         finally:
-            is_over.set()
-            changing.join()
+            (stage.share / "enough").touch()
+            assert changing.wait(timeout_s=LIMIT_S) == 0
 
 
 #: Runs on the server, where it can change files past the cache between two reads.
