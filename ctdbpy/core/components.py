@@ -87,7 +87,9 @@ class Components:
         self.configuration = Configuration(state)
         self.flags = Flags(state, self.routing)
         self.farewell = Farewell(state, self.runner, self.routing, self.flags)
-        self.health = Health(state, self.runner, self.routing, self.events, self.flags.change_own)
+        self.health = Health(
+            state, self.runner, self.routing, self.events, self.flags.change_own, self._is_releasing
+        )
         self.profiles = NodeProfiles(state)
         self.keys = Keys(state, self.runner, self.routing)
         self.refusals = Refusals(state)
@@ -192,6 +194,9 @@ class Components:
             self.vacuum,
             self.statistics_collector,
         )
+
+    def _is_releasing(self) -> bool:
+        return self.addresses.is_releasing
 
     @property
     def deadline_s(self) -> float | None:

@@ -47,12 +47,14 @@ class Health:
         routing: Routing,
         events: Events,
         change_own: Callable[[NodeFlag, NodeFlag, str], bool],
+        is_releasing: Callable[[], bool],
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._events = events
         self._change_own = change_own
+        self._is_releasing = is_releasing
         self._is_busy = False
         self._due_s: float | None = None
         self._interval_s = FIRST_INTERVAL_S
@@ -141,7 +143,8 @@ class Health:
         self._is_busy = False
         if state.runstate is not RunState.RUNNING:
             return
-        if result.was_cancelled:
+        # An address that is leaving lets no new connection in, so a script may take its service for dead.
+        if result.was_cancelled or (not result.is_good and self._is_releasing()):
             state.log(LogLevel.INFO, result.text)
             self._due_s = state.now_s + CANCELLED_INTERVAL_S
             return

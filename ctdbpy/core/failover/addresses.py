@@ -231,6 +231,11 @@ class Addresses:
             self._settle_at(entry, pnn)
         return problem
 
+    @property
+    def is_releasing(self) -> bool:
+        """True while an address is on its way off this host."""
+        return not all(each.done for each in self._releases.values())
+
     async def _release(self, entry: Entry, pnn: int) -> str:
         order_number = self._count_order(entry)
         if pnn != NOBODY:

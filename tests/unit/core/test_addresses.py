@@ -47,6 +47,7 @@ from ctdbpy.wire.structures import (
     PublicIpInfo,
     PublicIpList,
     SockAddr,
+    TunableValue,
 )
 from ctdbpy.wire.tunables import Tunables
 from tests.unit.core.fakes import Harness, of_kind
@@ -164,6 +165,23 @@ def test_clients_get_their_answers_before_an_address_leaves() -> None:
     assert order(harness.effects) == [*steps, "ReplyToClient"]
     (hold,) = of_kind(harness.effects, HoldAnswers)
     assert (hold.address, hold.ports) == (ONE, (445,))
+
+
+def test_a_monitor_event_that_fails_during_a_release_counts_only_if_it_fails_afterwards() -> None:
+    harness = alone()
+    harness.ask(Control.SET_TUNABLE, TunableValue("MonitorInterval", 1).pack())
+    harness.advance(20)
+    take(harness)
+    harness.host.is_held = True
+    harness.send(harness.connect(), Control.RELEASE_IP, PublicIp(1, SockAddr(ONE)).pack())
+    harness.events.clear()
+    harness.verdicts["monitor"] = (1, "no answer")
+    harness.advance(2)
+    assert "monitor" in [each.name for each in harness.events]
+    assert not harness.node.state.own.flags
+    harness.release_deeds()
+    harness.advance(1)
+    assert harness.node.state.own.flags == NodeFlag.UNHEALTHY
 
 
 def test_a_node_that_shuts_down_does_not_delay_a_takeover_run() -> None:
