@@ -99,8 +99,8 @@ class Watcher:
         # Look once more soon after a change, because the kept answers may have been out of date.
         again_s: float | None = _KEPT_S
         try:
-            is_quiet = self._refresh()
             self._inotify.clear()
+            is_quiet = self._refresh()
             self._note()
             self._note_4()
             if is_quiet:
@@ -129,7 +129,8 @@ class Watcher:
         self._context = (epoch, *addresses.hosted(self._event))
         self._stamps_4.clear()
         self._refresh_s = time.monotonic() + _KEPT_S
-        return all(is_all)
+        # A directory may have been made before its parent was watched.
+        return all(is_all) and self._places_4 == self._server.records_4()
 
     def _note(self) -> None:
         """Record clients that hold NFSv3 locks."""
