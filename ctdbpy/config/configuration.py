@@ -100,10 +100,15 @@ def cluster_problems(text: str, source: str, paths: Paths) -> list[str]:
     except ConfigError as error:
         return str(error).split("\n")
     addresses: Iterable[PublicAddress] = ()
+    # If this host is not found among the nodes, check the settings as if it was the first one.
+    node = file.nodes[0] if file.nodes else ClusterNode(0, "")
     try:
-        # If the list of nodes is wrong, check the rest of the file as if this host was its first node.
-        node = own_node(file, paths.own_node) if file.nodes else ClusterNode(0, "")
+        if file.nodes:
+            node = own_node(file, paths.own_node)
         addresses = public_addresses_for(file, node.number)
+    except ConfigError as error:
+        problems += str(error).split("\n")
+    try:
         settings_for(file, node, paths.etc)
     except ConfigError as error:
         problems += str(error).split("\n")
