@@ -38,6 +38,8 @@ class Session:
         # libtdb has begun the transaction. It copies the table of chains for that, so this waits
         # for the first change: many databases stay empty in a recovery.
         self._is_started = False
+        # The file was found empty, and has been frozen and unchanged since.
+        self._is_empty = False
         # Content of a TDB in memory before its transaction. libtdb has no transactions for these.
         self._before: dict[bytes, bytes] = {}
         self._merge: Merge | None = None
@@ -98,7 +100,8 @@ class Session:
 
     def _gather(self, task: jobs.Gather) -> int:
         self._merge = merge = Merge(self.database.db_id, self.database.is_volatile, self.tdb.hash_size)
-        if not task.with_own or are_empty(starts := self._chain_starts()):
+        starts = self._read_chains()
+        if not task.with_own or self._is_empty:
             return 0
         with self._marked():
             return merge.add_own(self.tdb, task.pnn, starts)
@@ -134,7 +137,8 @@ class Session:
             # Read everything at once. Otherwise a commit during this walk, which may take long,
             # would be read in part.
             walk.at_once()
-        if are_empty(starts := self._chain_starts()):
+        starts = self._read_chains()
+        if self._is_empty:
             return jobs.pack_count(0)
         walk.skip_empty(starts)
         with self._marked():
@@ -158,7 +162,9 @@ class Session:
                 self._cancel()
             case Kind.WIPE:
                 self._need_transaction("wipe")
-                if not are_empty(self._chain_starts()):
+                if not self._is_empty or self.database.is_frozen:
+                    self._read_chains()
+                if not self._is_empty:
                     self._start()
                     self.tdb.wipe_all()
             case Kind.CHECK:
@@ -194,6 +200,7 @@ class Session:
         self.in_transaction = True
 
     def _start(self) -> None:
+        self._is_empty = False
         if not (self._is_started or self.tdb.is_in_memory):
             self.tdb.transaction_start(frozen=True)
             self._is_started = True
@@ -211,16 +218,18 @@ class Session:
     def thaw(self) -> None:
         """Drop merged records and cancel an open transaction. Done before the locks are released."""
         self._merge = None
+        self._is_empty = False
         if self.in_transaction:
             self.in_transaction = False
             self._cancel()
         self.is_frozen = False
 
-    def _chain_starts(self) -> bytes | None:
-        """Which chains are empty; None if the file cannot tell that now."""
-        if not self.is_frozen or self.tdb.is_in_memory or self._is_started:
-            return None
-        return chain_starts(self.tdb)
+    def _read_chains(self) -> bytes | None:
+        """Return which chains are empty, or None if the file cannot tell that now. Sets `_is_empty`."""
+        can_tell = self.is_frozen and not (self.tdb.is_in_memory or self._is_started)
+        starts = chain_starts(self.tdb) if can_tell else None
+        self._is_empty = are_empty(starts)
+        return starts
 
     def _need_transaction(self, verb: str) -> None:
         if not self.in_transaction:

@@ -277,3 +277,11 @@ def test_records_that_only_the_transaction_has_are_pulled_and_wiped(tdb: Tdb, wo
     for kind in (Kind.WIPE, Kind.COMMIT, Kind.THAW):
         assert worker.run(database(tdb), Plain(kind))[1].status == 0
     assert list(tdb.traverse()) == []
+
+
+def test_a_file_that_was_empty_in_the_last_recovery_is_wiped(tdb: Tdb, worker: WorkerProcess) -> None:
+    for _ in range(2):
+        for kind in (Kind.FREEZE, Kind.BEGIN, Kind.WIPE, Kind.COMMIT, Kind.THAW):
+            assert worker.run(database(tdb), Plain(kind))[1].status == 0
+        assert list(tdb.traverse()) == []
+        tdb.store(b"later", bytes(30))
