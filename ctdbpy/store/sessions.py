@@ -38,8 +38,6 @@ class Session:
         # libtdb has begun the transaction. It copies the table of chains for that, so this waits
         # for the first change: many databases stay empty in a recovery.
         self._is_started = False
-        # The file was found empty, and has been frozen and unchanged since.
-        self._is_empty = False
         # Content of a TDB in memory before its transaction. libtdb has no transactions for these.
         self._before: dict[bytes, bytes] = {}
         self._merge: Merge | None = None
@@ -100,8 +98,7 @@ class Session:
 
     def _gather(self, task: jobs.Gather) -> int:
         self._merge = merge = Merge(self.database.db_id, self.database.is_volatile, self.tdb.hash_size)
-        starts = self._read_chains()
-        if not task.with_own or self._is_empty:
+        if not task.with_own or are_empty(starts := self._chain_starts()):
             return 0
         with self._marked():
             return merge.add_own(self.tdb, task.pnn, starts)
@@ -137,8 +134,7 @@ class Session:
             # Read everything at once. Otherwise a commit during this walk, which may take long,
             # would be read in part.
             walk.at_once()
-        starts = self._read_chains()
-        if self._is_empty:
+        if are_empty(starts := self._chain_starts()):
             return jobs.pack_count(0)
         walk.skip_empty(starts)
         with self._marked():
@@ -162,9 +158,7 @@ class Session:
                 self._cancel()
             case Kind.WIPE:
                 self._need_transaction("wipe")
-                if not self._is_empty or self.database.is_frozen:
-                    self._read_chains()
-                if not self._is_empty:
+                if not are_empty(self._chain_starts()):
                     self._start()
                     self.tdb.wipe_all()
             case Kind.CHECK:
@@ -200,7 +194,6 @@ class Session:
         self.in_transaction = True
 
     def _start(self) -> None:
-        self._is_empty = False
         if not (self._is_started or self.tdb.is_in_memory):
             self.tdb.transaction_start(frozen=True)
             self._is_started = True
@@ -218,18 +211,16 @@ class Session:
     def thaw(self) -> None:
         """Drop merged records and cancel an open transaction. Done before the locks are released."""
         self._merge = None
-        self._is_empty = False
         if self.in_transaction:
             self.in_transaction = False
             self._cancel()
         self.is_frozen = False
 
-    def _read_chains(self) -> bytes | None:
-        """Return which chains are empty, or None if the file cannot tell that now. Sets `_is_empty`."""
-        can_tell = self.is_frozen and not (self.tdb.is_in_memory or self._is_started)
-        starts = chain_starts(self.tdb) if can_tell else None
-        self._is_empty = are_empty(starts)
-        return starts
+    def _chain_starts(self) -> bytes | None:
+        """Which chains are empty; None if the file cannot tell that now."""
+        if not self.is_frozen or self.tdb.is_in_memory or self._is_started:
+            return None
+        return chain_starts(self.tdb)
 
     def _need_transaction(self, verb: str) -> None:
         if not self.in_transaction:
