@@ -33,7 +33,7 @@ def run(tmp_path: Path) -> Run:
             env={**os.environ, "TZ": "UTC", **where, **environ},
             capture_output=True,
             text=True,
-            timeout=3 * daemons.LIMIT_S,
+            timeout=daemons.LIMIT_S,
             check=False,
         )
 
