@@ -179,7 +179,7 @@ class RemoteNodes:
         state.log(LogLevel.NOTICE, f"records taken back in {state.now_s - began_s:.3f} s: {reason}")
 
     def fetched(self) -> dict[int, Fetched]:
-        """The copies of the stopped nodes, without those whose records the main site has taken back."""
+        """The copies of the stopped nodes. A copy is left out once the main site has taken it back."""
         found = {}
         for pnn, node in self._nodes.items():
             if node.fetched is not None:
