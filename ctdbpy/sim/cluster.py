@@ -406,6 +406,9 @@ class Cluster:
         node.workers.on_commit = partial(self._found, node)
 
     def _began(self, node: SimNode, generation: int, lmasters: tuple[int, ...]) -> None:
+        if generation != INVALID_GENERATION and self._db_id not in node.node.state.databases:
+            # It has booted just before it was shut out, and has no copy that `_found` could see replaced.
+            self.history.shut_out.discard(node.pnn)
         if generation == INVALID_GENERATION or generation in self.history.generations:
             return
         began = self.history.began(generation, lmasters)
