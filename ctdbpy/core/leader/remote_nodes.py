@@ -25,7 +25,7 @@ from ctdbpy.core.leader.rebuild import ATTACH, KINDS
 from ctdbpy.core.leader.remote_copies import Fetched, copies_in, fetch, is_volatile
 from ctdbpy.core.membership.distances import EXTRA_MAX_S
 from ctdbpy.core.membership.profiles import was_shut_out
-from ctdbpy.core.procedures import Procedure, Runner
+from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.records.commit_numbers import read_number
 from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.routing import DISCONNECTED, TIMED_OUT, Routing
@@ -43,8 +43,6 @@ WAITS_S: Final = (0.0, 0.0, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
 STEADY_S: Final = 3.0
 #: From this many failures in a row, administrators are told.
 FAILURES_TO_REPORT: Final = 4
-#: Nodes are admitted one at a time. A node that waits for its turn checks at this interval.
-_TURN_S: Final = 0.02
 
 
 @dataclass(slots=True)
@@ -94,7 +92,8 @@ class RemoteNodes:
         #: Equals `reason` if a member is lost, and its records may be taken back without a recovery.
         self._reclaim_reason = ""
         self._rounds = 0
-        self._is_admitting = False
+        #: Nodes are admitted one at a time. Done when the last admission has ended.
+        self._admission: Promise[None] | None = None
         #: Why a recovery is needed although the main site serves, "" if none is.
         self.reason = ""
 
@@ -265,13 +264,13 @@ class RemoteNodes:
         state.sites.leased.add(pnn)
         forwarding = node.forwarding = Forwarding(asking, self._routing, self._jobs, self._commits, pnn)
         await self._prepare(asking, pnn, node, forwarding)
-        while self._is_admitting:
-            await self._runner.sleep(_TURN_S)
-        self._is_admitting = True
+        while self._admission is not None and not self._admission.done:
+            await self._admission
+        admission = self._admission = Promise()
         try:
             await self._admit(asking, pnn, node)
         finally:
-            self._is_admitting = False
+            admission.resolve(None)
         state.log(LogLevel.NOTICE, f"remote node {pnn} takes part after {state.now_s - began_s:.3f} s")
         state.trouble(f"remote node {pnn}", "")
         self._routing.tell(pnn, Control.END_RECOVERY)

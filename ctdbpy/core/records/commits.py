@@ -31,8 +31,6 @@ ENDED_BY_RECOVERY: Final = "trans3 commit ended by recovery"
 NOT_BEGUN: Final = 3
 #: Stands for the client of a remote node in `Database.committing`.
 _REMOTE_CLIENT: Final = -1
-#: How often the commit of a remote client looks whether its node takes part again.
-_AGAIN_S: Final = 0.05
 
 #: Status of the answer to UPDATE_RECORD if libtdb has refused the records.
 UPDATE_REFUSED: Final = 1
@@ -58,6 +56,8 @@ class Commits:
         self._pushes = pushes
         self._remote = remote
         self._recovery_over: list[Promise[None]] = []
+        #: On a remote node: commits that wait until it takes part again, or until another commit has ended.
+        self._turns: list[tuple[Database, Promise[None]]] = []
 
     async def commit(self, client: Client, database: Database, buffer: bytes) -> Reply:
         """Make every node store these records. The commit is certain only with status 0."""
@@ -118,7 +118,9 @@ class Commits:
         reply = refuse("this node does not take part", NOT_BEGUN)
         while reply.status == NOT_BEGUN and state.now_s < until_s and client.client_id in state.clients:
             if state.is_recovering or database.committing:
-                await self._runner.sleep(_AGAIN_S)
+                turn: Promise[None] = Promise()
+                self._turns.append((database, turn))
+                await self._runner.limit(turn, until_s - state.now_s, None)
                 continue
             database.committing, generation = client.client_id, state.generation
             try:
@@ -196,7 +198,12 @@ class Commits:
         return OK
 
     def settle(self) -> None:
-        """After a recovery: answer the commits that it has interrupted."""
+        """Let waiting commits begin. After a recovery, answer those that it has interrupted."""
+        if self._turns:
+            for database, turn in self._turns:
+                if not self._state.is_recovering and not database.committing:
+                    turn.resolve(None)
+            self._turns = [(database, turn) for database, turn in self._turns if not turn.done]
         if self._recovery_over and not self._state.is_recovering:
             over, self._recovery_over = self._recovery_over, []
             for promise in over:
