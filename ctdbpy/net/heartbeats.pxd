@@ -23,8 +23,7 @@ cdef struct Peer:
     cbool linked
     # This node has declared it silent, and confirms nothing to it until it has a new link.
     cbool counted_out
-    # It is at another site: it has this much more time before it counts as silent, and longer leases. Its
-    # confirmations count for no majority.
+    # It is at another site, and a slow round trip takes this long. Its confirmations count for no majority.
     int64_t extra_us
     # Confirmations of its heartbeats give it no lease.
     cbool is_unleased
@@ -70,6 +69,8 @@ cdef struct Peer:
     int64_t asked_us
     int64_t lease_us
     # -- what was sent to it
+    # It is at another site, and may use a lease from this node until an interval before this time.
+    int64_t promised_us
     uint32_t sent
     int64_t sent_us[RING]
 
@@ -153,6 +154,9 @@ cdef class Heartbeats:
     cdef void c_set_limits(self, int64_t interval_us, uint32_t limit, int64_t stall_us,
                            int64_t unguarded_us) noexcept nogil
     cdef void c_set_far(self, const uint32_t *rows, uint32_t count) noexcept nogil
+    cdef int64_t far_interval_us(self, const Peer *peer) noexcept nogil
+    cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil
+    cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil
     cdef int64_t extra_beat_us(self, const Peer *peer) noexcept nogil
     cdef void c_guarded(self, uint32_t pnn) noexcept nogil
     cdef void c_tell(self, uint32_t needed, uint32_t leader, const uint32_t *linked, uint32_t count, cbool still,

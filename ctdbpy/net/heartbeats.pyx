@@ -87,7 +87,7 @@ cdef enum:
     PROMISE_MS_MAX = 600000
     # A node at another site gets this many heartbeats in an interval. Its lease is then renewed sooner, and
     # outlasts many lost datagrams.
-    FAR_BEATS = 3
+    FAR_BEATS = 5
 
 cdef int64_t NEVER_US = 0x7FFFFFFFFFFFFFFF
 cdef int64_t AGE_NEVER = 0xFFFFFFFF
@@ -165,7 +165,7 @@ cdef class Heartbeats:
             self.c_guarded(pnn)
 
     def set_far(self, tuple rows):
-        """Name all nodes of other sites: (pnn, milliseconds of extra time, whether it gets leases)."""
+        """Name all nodes of other sites: (pnn, milliseconds of a slow round trip, whether it gets leases)."""
         cdef uint32_t numbers[3 * PEERS]
         cdef uint32_t count = 0
         for row in rows[:PEERS]:
@@ -453,6 +453,21 @@ cdef class Heartbeats:
             return self.old_patience_us
         return self.patience_us
 
+    cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil:
+        """When a node counts as silent, unless it is heard again."""
+        return max(peer.heard_us + self.patience(now_us) + self.allowance_us(peer), peer.promised_us,
+                   self.resumed_us + 2 * self.interval_us)
+
+    cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil:
+        """How much longer than others a node at another site may be silent. Its leases are as much longer.
+
+        Within a site, the last confirmation is up to two intervals old. Over the line, it is a round trip and two
+        shorter intervals old. The node gets the difference, so both outlast the same gap in the network. With
+        a limit below 5 that gap is too short for a line that loses packets, and less is taken off.
+        """
+        cdef int64_t intervals = min(max(<int64_t>self.limit - 3, 0), 2)
+        return max(peer.extra_us - intervals * max(self.interval_us - self.far_interval_us(peer), 0), 0)
+
     cdef void look_at(self, uint32_t pnn, int64_t now_us) noexcept nogil:
         """Check whether a node has become silent, or was never heard although it is linked."""
         cdef Peer *peer = &self.peers[pnn]
@@ -469,7 +484,7 @@ cdef class Heartbeats:
             peer.is_owed = True
         self.look_at_port(pnn, now_us)
         if SIGHT_LIVE <= peer.sight <= SIGHT_STALLED:
-            if now_us < max(peer.heard_us + patience_us, self.resumed_us + 2 * self.interval_us):
+            if now_us < self.silent_us(peer, now_us):
                 return
             if peer.hears_us and (peer.heard_on_link or not peer.linked):
                 peer.counted_out = peer.linked
@@ -505,8 +520,12 @@ cdef class Heartbeats:
         """When a node at another site gets a heartbeat between the usual ones."""
         if peer.extra_us == 0 or not peer.linked or peer.is_owed:
             return NEVER_US
-        # The confirmation has to be back before the ring forgets when the heartbeat was sent.
-        return peer.sent_us[peer.sent % RING] + max(self.interval_us // FAR_BEATS + 1000, 4 * peer.extra_us // RING)
+        # A little late, so that none goes out just before a usual one.
+        return peer.sent_us[peer.sent % RING] + self.far_interval_us(peer) + 1000
+
+    cdef int64_t far_interval_us(self, const Peer *peer) noexcept nogil:
+        """Time between heartbeats to another site. Each has to be confirmed before the ring forgets it."""
+        return max(self.interval_us // FAR_BEATS, 4 * peer.extra_us // RING)
 
     cdef cbool is_unconfirmed(self, const Peer *peer, int64_t now_us) noexcept nogil:
         """True if a node's last confirmation is so old that the next one seems to be lost."""
@@ -516,7 +535,7 @@ cdef class Heartbeats:
         """Compute the time at which `c_tick` has something to do next."""
         cdef uint32_t i
         cdef Peer *peer
-        cdef int64_t due_us, patience_us = self.patience(now_us)
+        cdef int64_t due_us
         if self.is_gone:
             self.due_us = self.send_us if self.goodbyes > 0 else NEVER_US
             return
@@ -535,8 +554,7 @@ cdef class Heartbeats:
                 due_us = min(due_us, max(peer.confirmed_us, peer.linked_us) + self.ask_us + peer.extra_us)
             due_us = min(due_us, self.extra_beat_us(peer))
             if SIGHT_LIVE <= peer.sight <= SIGHT_STALLED:
-                due_us = min(due_us, max(peer.heard_us + patience_us + peer.extra_us,
-                                         self.resumed_us + 2 * self.interval_us))
+                due_us = min(due_us, self.silent_us(peer, now_us))
         self.due_us = due_us
 
     # -- datagrams -------------------------------------------------------------------------
@@ -580,7 +598,10 @@ cdef class Heartbeats:
         datagram.sender = <uint16_t>self.pnn
         datagram.target = <uint16_t>pnn
         if not peer.is_unleased:
-            datagram.lease_ms = <uint32_t>((self.interval_us * (self.limit - 1) + peer.extra_us) // 1000)
+            datagram.lease_ms = <uint32_t>((self.interval_us * (self.limit - 1) + self.allowance_us(peer)) // 1000)
+            if peer.extra_us != 0:
+                # The allowance may shrink while this lease lasts.
+                peer.promised_us = max(peer.promised_us, peer.heard_us + self.patience_us + self.allowance_us(peer))
         datagram.boot = self.boot
         datagram.sequence = peer.sent
         datagram.generation = self.generation

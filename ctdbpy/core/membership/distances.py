@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Measures the round trip to remote nodes, and gives them that much more time before they count as lost.
+"""Measures the round trip to remote nodes, so that they get more time before they count as lost.
 
-The confirmation of a heartbeat comes back after a round trip, so a lease has to be that much longer. Nodes of
-the main site do not measure each other: their time limits are the same as without sites.
+The confirmation of a heartbeat comes back after a round trip, so a lease is longer by up to that much. Nodes
+of the main site do not measure each other: their time limits are the same as without sites.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import NodeFlagChange, NodeMap
 
-#: How often a node is measured, and how many results count. Their median ignores lost packets.
+#: How often a node is measured, and how many results count.
 EVERY_S: Final = 1.0
 RESULTS: Final = 9
 #: The most extra time, and that of a node that was not measured yet. A new leader relies on this limit.
@@ -27,6 +27,9 @@ EXTRA_MAX_S: Final = 1.5
 #: The extra time changes in steps of this length. It falls by one step at a time, so leases that were given
 #: before still end before the node counts as lost.
 STEP_S: Final = 0.01
+#: With up to this many results it falls at once. One lost packet on a new link would otherwise lengthen
+#: leases for a minute.
+FIRST_RESULTS: Final = 5
 
 
 class Distances:
@@ -69,13 +72,17 @@ class Distances:
             await self._runner.sleep(EVERY_S)
 
     def _follow(self, pnn: int, results: deque[float]) -> None:
-        sites = self._state.sites
-        usual_s = median_low(results)
-        # Slow round trips are about as far above the median as the fastest is below.
-        extra_s = min(2 * usual_s - min(results), EXTRA_MAX_S)
-        if pnn in sites.round_trip_s:
+        state, sites = self._state, self._state.sites
+        # On a busy link, half of the answers may wait behind a lost packet. Heartbeats do not. So the slow
+        # round trip is estimated from the fastest quarter of the results.
+        fastest_s, quarter_s = min(results), sorted(results)[len(results) // 4]
+        extra_s = min(2 * quarter_s - fastest_s + STEP_S, EXTRA_MAX_S)
+        if len(results) > FIRST_RESULTS:
             extra_s = max(extra_s, sites.extra_s[pnn] - STEP_S)
-        sites.round_trip_s[pnn] = usual_s
+        elif pnn in sites.leased and extra_s < sites.extra_s[pnn] - STEP_S:
+            until_s = state.now_s + state.silence_s + sites.extra_s[pnn]
+            sites.inherited_until_s[pnn] = max(sites.inherited_until_s.get(pnn, 0.0), until_s)
+        sites.round_trip_s[pnn] = median_low(results)
         sites.extra_s[pnn] = max(round(extra_s / STEP_S), 1) * STEP_S
 
     def _learn_flags(self, pnn: int, nodemap: bytes) -> None:

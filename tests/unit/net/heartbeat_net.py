@@ -45,6 +45,8 @@ class Net:
         #: The datagrams that a stranger on the network can read.
         self.wire: deque[tuple[int, int, bytes]] = deque(maxlen=100)
         self.loss = 0.0
+        #: Each way takes `way_us`, and by chance up to `delay_us` more.
+        self.way_us = 0
         self.delay_us = 100
         self.progressing = [True] * count
         self.numbers = itertools.count(1)
@@ -115,13 +117,13 @@ class Net:
             self.wire.append((pnn, target, data))
             if (pnn, target) in self.cut | self.blocked or self.random.random() < self.loss:
                 continue
-            at_us = self.now_us + self.random.randint(0, self.delay_us)
+            at_us = self.now_us + self.way_us + self.random.randint(0, self.delay_us)
             heapq.heappush(self.moving, (at_us, next(self.numbers), pnn, target, data, False))
         for target, data in self.nodes[pnn].take_carried():
             self.carried += 1
             # TCP needs acknowledgements: a link that is cut in one direction soon carries nothing.
             if self.carries and not {(pnn, target), (target, pnn)} & self.cut and target in self.linked[pnn]:
-                at_us = self.now_us + self.random.randint(0, 10 * self.delay_us)
+                at_us = self.now_us + self.way_us + self.random.randint(0, 10 * self.delay_us)
                 while self.random.random() < self.loss:
                     # TCP sends it again.
                     at_us += 200 * MS
