@@ -42,6 +42,8 @@ PASSWORDS = 7
 PASSWORD_LIMIT_S = 5.0
 #: How long the line works between two cuts.
 WHOLE_S = 4.0
+#: Deaths within the main site, for comparison. After more of them, the node has to wait long for its return.
+DEATHS = 3
 CUT_FIGURES = (
     *("held s", "held max s", "others s", "others max s", "back s"),
     *("commits kept", "bans", "death s", "held / death"),
@@ -100,6 +102,7 @@ def ask_locks(stage: SiteStage, options: argparse.Namespace) -> Figures:
 
     to: The other client asks afterwards. queued: It has asked before, and smbd lets it wait.
     unlock: The time for the unlock itself, which fetches the records back from the other site.
+    whole: From the start of the unlock until the queued client has the lock.
     """
     near, far = stage.workers[MAIN[0]], stage.workers[REMOTE]
     for worker in (near, far):
@@ -111,6 +114,8 @@ def ask_locks(stage: SiteStage, options: argparse.Namespace) -> Figures:
             unlock_s, lock_s = _hand_over_s(holder, other, waits=kind == "queued")
             took_s.setdefault(f"{kind} {site}", []).append(lock_s)
             took_s.setdefault("queued unlock" if kind == "queued" else "unlock", []).append(unlock_s)
+            if kind == "queued":
+                took_s.setdefault(f"whole {site}", []).append(unlock_s + lock_s)
     return {name: median(each) / ROUND_TRIP_S for name, each in took_s.items()}
 
 
@@ -181,13 +186,14 @@ def ask_cuts(stage: SiteStage, options: argparse.Namespace) -> Figures:
         back_s.append(time.monotonic() - mended_s)
         others_s.append(max(finish(worker)["longest_s"] for worker in others))
     checked = stage.check_history("cuts.tdb", [finish(writer) for writer in writers]) if writers else 0
-    bans, death_s = stage.count_in_logs(*_BANS), _death_s(stage)
+    bans, death_s = stage.count_in_logs(*_BANS), median(_death_s(stage) for _ in range(DEATHS))
     waits = (median(held_s), max(held_s), median(others_s), max(others_s), median(back_s))
     return dict(zip(CUT_FIGURES, (*waits, checked, bans, death_s, median(held_s) / death_s), strict=True))
 
 
 def _death_s(stage: SiteStage) -> float:
     """How long a client waits for a record of a main node that falls silent. That node does not lead."""
+    stage.wait_whole()
     leader = f"n{stage.cluster.tool(MAIN[0], 'leader').stdout.strip()}"
     victim = next(host for host in MAIN if host != leader)
     stage.workers[victim].ask("change", key="held")
@@ -219,7 +225,7 @@ def ask_endure(stage: SiteStage, options: argparse.Namespace) -> Figures:
 
 #: Each question but `speed`, with the most that its figures may be.
 QUESTIONS = {
-    "locks": (ask_locks, dict.fromkeys(("to remote", "to main", "queued remote", "queued main"), 2.0)),
+    "locks": (ask_locks, dict.fromkeys(("to remote", "to main", "whole remote", "whole main"), 2.0)),
     "commits": (ask_commits, {"median s": 0.5, "password out s": 1.0, "password in s": 1.0}),
     "endure": (ask_endure, {"false deaths": 0.0}),
     "cuts": (ask_cuts, {"bans": 0.0, "held / death": 1.0}),

@@ -35,6 +35,12 @@ class Records(Protocol):
     def shut_out(self, pnns: tuple[int, ...]) -> None:
         """Stop moving records to and from these nodes. This replaces the previous list."""
 
+    def take_lent(self, db_id: int) -> list[bytes] | None:
+        """Return and forget the keys of this lmaster's records that remote nodes have.
+
+        None if the file has to be searched: they are too many, it was restored, or it has read-only copies.
+        """
+
     def reclaim(self, db_id: int, key: bytes) -> bool:
         """As lmaster, become the dmaster of a record that a shut-out node has. False: try again."""
 

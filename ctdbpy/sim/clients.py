@@ -41,7 +41,7 @@ def own_key(node: SimNode) -> bytes:
 class Program(ABC):
     """A local program that is connected to its node's daemon and has one database attached."""
 
-    def __init__(self, world: World, node: SimNode, name: str, attach: Control) -> None:
+    def __init__(self, world: World, node: SimNode, name: str, attach: Control, pid: int = 0) -> None:
         self.world = world
         self.node = node
         self.db_id = db_id_of(name)
@@ -52,9 +52,9 @@ class Program(ABC):
         self.is_dead = False
         self._life = node.life
         self._received = b""
-        self._client_id = node.records.add_client()
+        self._client_id = node.records.add_client(pid=pid)
         node.on_client[self._client_id] = self._receive
-        node.step(inputs.ClientConnected(self._client_id, 1000 + self._client_id, 0))
+        node.step(inputs.ClientConnected(self._client_id, pid or 1000 + self._client_id, 0))
         self.control(attach, Str0.pack(name))
 
     @property

@@ -16,6 +16,7 @@ above it in this list:
     ownership    Ownership    migration of records: handle, client_call, node_call, give_away, become_dmaster
     answers      Answers      controls answered without Python: answer_control, reply_to
     relays       Relays       controls passed on to other nodes without Python: relay, relayed
+    file_locks   FileLocks    fewer round trips between sites for smbd's locks: fetch_ahead, prepare_wakeup
     sites        Sites        what the core calls about remote nodes: set_far, shut_out, reclaim
     port         RecordsPort  what the core calls: set_map, attach_tdb, set_frozen, vacuuming, counters
     engine       Engine       what the pump calls: run, feed_client, take_client, take_upcalls

@@ -51,35 +51,6 @@ cdef enum:
     AWAIT_US = 2000
 
 cdef uint64_t SRVID_COMMITTED = 0xF7D0000000000000
-# The ids of locking.tdb and brlock.tdb. Both have the id of a file as their key.
-cdef uint32_t SHARE_MODES = 0x7A19D84D
-cdef uint32_t BYTE_RANGES = 0x4E66C2B2
-
-
-cdef inline cbool is_far(Ownership engine, uint32_t pnn) noexcept nogil:
-    return pnn < engine.far.size() and engine.far[pnn]
-
-
-cdef void fetch_byte_ranges(Ownership engine, const char *p, size_t n) noexcept nogil:
-    """A call for a file's share modes goes to another site: ask for its byte-range locks, too.
-
-    smbd needs that record next, which would cost a second round trip.
-    """
-    cdef Db *db = engine.db(BYTE_RANGES)
-    cdef const char *key = p + CALL_DATA
-    cdef uint32_t keylen = load32(p + AT_CALL_KEYLEN)
-    cdef Header header
-    cdef string call
-    if db == NULL or engine.not_serving(db) or not engine.fetch_collapse \
-            or load32(p + AT_CALL_FLAGS) & CALL_WANT_READONLY or db.in_flight.count(string(key, <size_t>keylen)) \
-            or not engine.lock(db, key, keylen):
-        return
-    if engine.read_or_create(db, key, keylen, &header) and header.dmaster != engine.pnn \
-            and not header.flags & RO_FLAGS:
-        call.assign(p, n)
-        store32(<char *>call.data() + AT_CALL_DB_ID, BYTE_RANGES)
-        engine.send_call(db, header.dmaster, 0, call.data(), n, key, keylen)
-    engine.unlock(db, key, keylen)
 
 
 cdef class Ownership(Delegation):
@@ -164,7 +135,6 @@ cdef class Ownership(Delegation):
     cdef int serve_client(self, Db *db, const char *key, uint32_t keylen, uint32_t client_id, char *p,
                           size_t n) noexcept nogil:
         """Answer a client's call, or send it to the dmaster. The chain is locked."""
-        cdef uint32_t lmaster
         cdef Header header
         cdef int verdict
         if not self.read_or_create(db, key, keylen, &header):
@@ -184,11 +154,6 @@ cdef class Ownership(Delegation):
             return DONE
         if header.dmaster >= self.node_flags.size():
             self.complain(b"dmaster", db, header.dmaster)
-        if is_far(self, header.dmaster) and db.db_id == SHARE_MODES:
-            lmaster = self.lmaster(key, keylen)
-            # Otherwise the call goes to an lmaster at this site, and `redirect` decides there.
-            if lmaster == self.pnn or is_far(self, lmaster):
-                fetch_byte_ranges(self, p, n)
         self.send_call(db, header.dmaster, client_id, p, n, key, keylen)
         return DONE
 
@@ -269,9 +234,6 @@ cdef class Ownership(Delegation):
         cdef uint32_t target = dmaster if lmaster == self.pnn else lmaster
         if target >= self.node_flags.size() or hopcount % HOPS_LOST == 0:
             self.complain(b"dmaster", db, target)
-        if is_far(self, target) and db.db_id == SHARE_MODES and lmaster == self.pnn \
-                and not is_far(self, load32(p + AT_SRCNODE)):
-            fetch_byte_ranges(self, p, n)
         store32(p + AT_CALL_HOPCOUNT, hopcount)
         self.forward(target, p, n)
 

@@ -78,6 +78,8 @@ cdef class RecordsPort(Sites):
         for pnn in lmasters:
             self.lmasters.push_back(pnn)
         if changed:
+            self.lent.clear()
+            self.unlisted.clear()
             self.restart_calls()
             self.unpark_all()
 
@@ -214,6 +216,9 @@ cdef class RecordsPort(Sites):
         """Freeze or thaw a database. While it is frozen, calls for it wait; the thaw repeats them."""
         cdef Db *db = self.need(db_id)
         db.frozen = frozen
+        if frozen and not self.recovering:
+            # A restore may follow, with records that name any node.
+            self.unlisted.insert(db_id)
         self.unpark(db)
 
     def revoked(self, uint32_t db_id, bytes key not None, cbool good):

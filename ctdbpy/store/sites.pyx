@@ -10,14 +10,20 @@ from cython.operator cimport dereference, preincrement
 from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
 from libcpp.deque cimport deque
+from libcpp.string cimport string
 
+from ctdbpy.store.calls cimport OP_REPLY_DMASTER
 from ctdbpy.store.engine_types cimport Db, Header, Pending, Queued, store32
+from ctdbpy.store.file_locks cimport FileLocks
 from ctdbpy.store.records cimport RECORD_FOUND, RECORD_UNREADABLE
-from ctdbpy.store.relays cimport Relays
 from ctdbpy.store.storing cimport MIGRATED_WITH_DATA, RO_FLAGS
+from ctdbpy.store.waiting cimport DONE
 
 cdef enum:
     INVALID_GENERATION = 1
+    # Limits of `lent` for each database. Beyond them, its file has to be searched.
+    LENT_MAX = 30000
+    LENT_KEY_BYTES_MAX = 256
 
 # The lost dmaster has raised the rsn, and other nodes may have copies from it. A reclaimed record has to be
 # newer than all of them.
@@ -32,7 +38,7 @@ cdef void outdate(deque[Queued] *queue) noexcept nogil:
             store32(<char *>queue[0][i].bytes.data() + 12, INVALID_GENERATION)
 
 
-cdef class Sites(Relays):
+cdef class Sites(FileLocks):
     """Remote nodes leave and enter a generation without a recovery."""
 
     def set_far(self, tuple pnns):
@@ -51,6 +57,14 @@ cdef class Sites(Relays):
         self.shut.clear()
         for pnn in pnns:
             self.shut.insert(pnn)
+
+    def take_lent(self, uint32_t db_id):
+        cdef Db *db = self.db(db_id)
+        keys = [key for key in self.lent[db_id]]
+        self.lent.erase(db_id)
+        if self.unlisted.erase(db_id) or (db != NULL and db.tracking != NULL):
+            return None
+        return keys
 
     def reclaim(self, uint32_t db_id, bytes key not None):
         cdef Db *db = self.db(db_id)
@@ -109,3 +123,27 @@ cdef class Sites(Relays):
                 outdate(&dereference(wait).second.packets)
                 preincrement(wait)
             preincrement(it)
+
+    # -- which records are at remote nodes ---------------------------------------------
+
+    cdef cbool send_dmaster(self, uint32_t operation, uint32_t destnode, uint32_t reqid, Db *db, Header *header,
+                            uint32_t dmaster, uint32_t former, const char *key, uint32_t keylen, const char *data,
+                            uint32_t datalen) noexcept nogil:
+        # Only the lmaster sends REPLY_DMASTER, after it has stored the new dmaster.
+        if not self.far.empty() and operation == OP_REPLY_DMASTER:
+            if self.is_far(dmaster):
+                if keylen <= LENT_KEY_BYTES_MAX and self.lent[db.db_id].size() < LENT_MAX:
+                    self.lent[db.db_id].insert(string(key, <size_t>keylen))
+                else:
+                    self.unlisted.insert(db.db_id)
+            elif self.is_far(former):
+                self.lent[db.db_id].erase(string(key, <size_t>keylen))
+        return FileLocks.send_dmaster(self, operation, destnode, reqid, db, header, dmaster, former, key, keylen, data,
+                                      datalen)
+
+    cdef int become_dmaster(self, Db *db, const char *key, uint32_t keylen, const char *data, uint32_t datalen,
+                            uint64_t rsn, uint32_t flags, uint32_t reqid, uint32_t former) noexcept nogil:
+        cdef int verdict = FileLocks.become_dmaster(self, db, key, keylen, data, datalen, rsn, flags, reqid, former)
+        if not self.lent.empty() and verdict == DONE and self.is_far(former):
+            self.lent[db.db_id].erase(string(key, <size_t>keylen))
+        return verdict

@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
+import struct
 from dataclasses import replace
 
 import pytest
 
+from ctdbpy.core.records.reclaims import Reclaims
 from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.requests import refuse
 from ctdbpy.sim import network
@@ -119,8 +121,8 @@ def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, r
 class Asker(Program):
     """Sends single requests, and waits for each answer."""
 
-    def __init__(self, cluster: Cluster, pnn: int, name: str = DATABASE) -> None:
-        super().__init__(cluster.world, cluster.nodes[pnn], name, Control.DB_ATTACH)
+    def __init__(self, cluster: Cluster, pnn: int, name: str = DATABASE, pid: int = 0) -> None:
+        super().__init__(cluster.world, cluster.nodes[pnn], name, Control.DB_ATTACH, pid)
         self._wait()
 
     def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
@@ -139,7 +141,7 @@ class Asker(Program):
         return self.status == 0
 
     def _wait(self) -> None:
-        assert self.world.run_until(lambda: self.asked_s is None, 3.0)
+        assert self.world.run_until(lambda: self.asked_s is None, 3.0, step_s=0.001)
 
 
 def test_byte_range_locks_cross_the_line_together_with_share_modes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -148,6 +150,67 @@ def test_byte_range_locks_cross_the_line_together_with_share_modes(monkeypatch: 
     for pnn in (2, 0, 2, 1):
         askers = [Asker(cluster, pnn, name) for name in ("locking.tdb", "brlock.tdb")]
         assert 0.2 < sum(asker.fetch_s(b"file") for asker in askers) < 0.3
+
+
+def keep_clocks_right(cluster: Cluster) -> None:
+    """A simulated engine learns the time only after it has read its packets. A real one does so before."""
+    for node in cluster.nodes:
+        node.work()
+    cluster.world.later(0.002, lambda: keep_clocks_right(cluster))
+
+
+def wait_for_a_lock(cluster: Cluster, pnn: int) -> Asker:
+    """Process 4711 of this node becomes the watcher of a file's share modes, as smbd does."""
+    waiter = Asker(cluster, pnn, "locking.tdb", pid=4711)
+    waiter.control(Control.REGISTER_SRVID, b"", srvid=1)
+    Asker(cluster, pnn, "brlock.tdb").fetch_s(b"file")
+    waiter.fetch_s(b"file")
+    tdb = waiter.node.records.tdb(waiter.db_id)
+    tdb.store(b"file", (tdb.fetch(b"file") or b"") + struct.pack("<IQIIQQ", 1, 4711, 0, pnn, 1, 9))
+    return waiter
+
+
+@pytest.mark.parametrize(("here", "there"), [(0, 2), (1, 2), (2, 0), (2, 1)])
+def test_a_lock_reaches_a_waiting_process_within_two_round_trips(
+    here: int, there: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(network, "LINE_LOSS", 0.0)
+    cluster = working()
+    holder, ranges = Asker(cluster, here, "locking.tdb"), Asker(cluster, there, "brlock.tdb")
+    waiter = wait_for_a_lock(cluster, there)
+    keep_clocks_right(cluster)
+    began_s = cluster.world.now_s
+    holder.fetch_s(b"file")
+    assert holder.finds_process(there) and holder.finds_process(there)
+    cluster.world.run(network.LINE_DELAY_S[0])  # The message that wakes the process.
+    waiter.fetch_s(b"file")
+    ranges.fetch_s(b"file")
+    assert ranges.answered_s - began_s < 0.42
+
+    holder.fetch_s(b"file")
+    waiter.control(Control.DEREGISTER_SRVID, b"", srvid=1)
+    cluster.world.run(0.1)
+    assert not holder.finds_process(there), "the news of a process counts only for a moment"
+    assert holder.fetch_s(b"file") < 0.1, "one wait has one recall"
+    waiter.fetch_s(b"file")
+    holder.fetch_s(b"file")
+    assert not holder.finds_process(there), "a watcher that has ended is not announced"
+
+
+@pytest.mark.parametrize(("key_bytes", "searches"), [(24, False), (1000, True)])
+def test_records_are_back_soon_after_a_cut(
+    key_bytes: int, searches: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(network, "LINE_LOSS", 0.0)
+    if not searches:
+        monkeypatch.delattr(Reclaims, "_search")
+    cluster, key = working(), b"k" * key_bytes
+    before, askers = generations(cluster), [Asker(cluster, pnn) for pnn in range(3)]
+    for pnn in (2, 0, 2, 1, 2):
+        askers[pnn].fetch_s(key)
+    cluster.network.cut_line()
+    assert askers[0].fetch_s(key) < 0.72
+    assert cluster.nodes[0].node.state.generation in before
 
 
 @pytest.mark.parametrize(("here", "there"), [(0, 2), (1, 2), (2, 0)])

@@ -63,8 +63,11 @@ class Reclaims:
             # Packets that are under way must not arrive after the node has entered this generation again.
             state.emit(Disconnect(pnn, "the leader goes on without it"))
         self._found.clear()
-        # One search at a time, so that clients keep their share of the processors.
         for database in [each for each in state.databases.values() if each.is_volatile]:
+            if (keys := state.records.take_lent(database.db_id)) is not None:
+                self._found.extend((database.db_id, key) for key in keys)
+                continue
+            # One search at a time, so that clients keep their share of the processors.
             for pnn in lost:
                 if problem := await self._search(database, pnn, until_s):
                     return f"cannot take back the records of {database.name!r}: {problem}"

@@ -70,6 +70,9 @@ class FakeRecords:
     def shut_out(self, pnns: tuple[int, ...]) -> None:
         pass
 
+    def take_lent(self, db_id: int) -> list[bytes] | None:
+        return []
+
     def reclaim(self, db_id: int, key: bytes) -> bool:
         return True
 
