@@ -5,19 +5,19 @@ from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
 from libcpp.deque cimport deque
 from libcpp.string cimport string
-from libcpp.utility cimport pair
 from libcpp.vector cimport vector
 
 from ctdbpy.store.relays cimport Relays
 
 cdef struct Living:
-    uint64_t until_us
+    uint64_t heard_us
+    uint64_t file       # hash of the key for which it waits
     uint32_t pnn
     char pid_srvid[12]
 
 cdef class FileLocks(Relays):
     cdef deque[Living] living                       # processes that nodes of other sites have just named
-    cdef deque[pair[uint64_t, string]] recalls      # when to ask for a file's records again, and their key
+    cdef deque[string] recalls                      # keys of the records to ask for at the end of this turn
     cdef vector[uint64_t] recalled                  # hashes of the waits that have had their recall
 
     cdef cbool is_far(self, uint32_t pnn) noexcept nogil

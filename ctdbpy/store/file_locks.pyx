@@ -7,7 +7,8 @@ To unlock a range for which a process at the other site waits, smbd takes these 
 
 1. It fetches the file's share modes, then its byte-range locks. So both are asked for together.
 2. It asks twice whether the waiting process exists. So that process's node says so ahead of the record.
-3. It wakes that process, which fetches both records back. So its node *recalls* them, without waiting for that.
+3. It wakes that process, which fetches both records back. So its node *recalls* them as soon as they have left.
+   The other site puts that call aside for as long as an unlock may take.
 
 Records move by ordinary calls only. A wrong guess costs time, and nothing else.
 
@@ -18,7 +19,6 @@ from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 from libcpp cimport bool as cbool
 from libcpp.string cimport string
-from libcpp.utility cimport pair
 
 from ctdbpy.store.calls cimport CALL_DATA, CALL_NULL, CALL_WANT_READONLY
 from ctdbpy.store.engine_types cimport Conn, Db, Header, hash64, load32, load64, store32, store64
@@ -28,6 +28,7 @@ from ctdbpy.store.fields cimport (
 )
 from ctdbpy.store.relays cimport Relays
 from ctdbpy.store.storing cimport RO_FLAGS
+from ctdbpy.store.waiting cimport DONE
 
 cdef enum:
     # The ids of locking.tdb and brlock.tdb. Both have the id of a file as their key.
@@ -39,9 +40,8 @@ cdef enum:
     WATCHER_BYTES = 32
     AT_WATCHER_PNN = 12
     AT_WATCHER_SRVID = 16
-    # How long the other site has the records before the recall arrives. An unlock needs a millisecond; the rest
-    # is for jitter and a busy host.
-    RECALL_US = 40000
+    # How long a recall is put aside. An unlock needs a millisecond; the rest is for a busy host.
+    KEEP_US = 30000
     # How long the news counts that a process exists. An answer from its node would be half a round trip old, too.
     LIVING_US = 50000
     # The limit of `living`, `recalls` and `recalled`.
@@ -52,7 +52,7 @@ cdef enum:
     CONTROL_NOREPLY = 1
     CHECK_PID_SRVID = 151
     PID_SRVID_BYTES = 12
-    # Pid, srvid and pnn.
+    # Pid, srvid and pnn. The key follows.
     LIVING_BYTES = 16
 
 cdef uint64_t SRVID_LIVING = 0xF7D2000000000000
@@ -121,54 +121,74 @@ cdef class FileLocks(Relays):
         """A file's share modes leave the site of their first watcher, and go to node pnn next."""
         cdef uint32_t pid = load32(watcher), home = load32(watcher + AT_WATCHER_PNN)
         cdef uint64_t srvid = load64(watcher + AT_WATCHER_SRVID), wait = hash64(watcher, WATCHER_BYTES)
-        cdef char news[LIVING_BYTES]
+        cdef string whole
+        cdef char *news
+        whole.resize(LIVING_BYTES)
+        whole.append(key, <size_t>keylen)
+        news = <char *>whole.data()
         store32(news, pid)
         store64(news + 4, srvid)
         store32(news + PID_SRVID_BYTES, home)
         if home != self.pnn:
             # The news takes the record's way through this lmaster, so that the record cannot overtake it.
             if self.is_living(home, news):
-                self.message(pnn, SRVID_LIVING, self.pnn, news, LIVING_BYTES)
+                self.message(pnn, SRVID_LIVING, self.pnn, news, LIVING_BYTES + keylen)
             return
         # The srvid is a random number. So a record of another layout names no client by chance.
         if not self.is_registered(pid, srvid):
             return
-        self.message(pnn, SRVID_LIVING, self.pnn, news, LIVING_BYTES)
+        self.message(pnn, SRVID_LIVING, self.pnn, news, LIVING_BYTES + keylen)
         # Once for each wait. The other site may only read the record, and would have to fetch it each time.
         self.recalled.resize(WAITS_MAX)
         if self.recalled[wait % WAITS_MAX] != wait and self.recalls.size() < WAITS_MAX:
             self.recalled[wait % WAITS_MAX] = wait
-            self.recalls.push_back(pair[uint64_t, string](self.now_us + RECALL_US, string(key, <size_t>keylen)))
+            self.recalls.push_back(string(key, <size_t>keylen))
 
     cdef void run_timers(self) noexcept nogil:
         cdef string key
-        while not self.recalls.empty() and self.recalls.front().first <= self.now_us:
-            key = self.recalls.front().second
+        while not self.recalls.empty():
+            key = self.recalls.front()
             self.recalls.pop_front()
             self.fetch_ahead(BYTE_RANGES, key.data(), <uint32_t>key.size())
             self.fetch_ahead(SHARE_MODES, key.data(), <uint32_t>key.size())
         Relays.run_timers(self)
 
     cdef uint64_t next_due_us(self) noexcept nogil:
-        cdef uint64_t due = Relays.next_due_us(self)
-        if self.recalls.empty() or 0 < due < self.recalls.front().first:
-            return due
-        return self.recalls.front().first
+        return Relays.next_due_us(self) if self.recalls.empty() else self.now_us
 
     # -- on the node of the process that unlocks -----------------------------------------
 
     cdef void node_message(self, char *p, size_t n) noexcept nogil:
         cdef Living process
         if n < MESSAGE_DATA + LIVING_BYTES or load64(p + AT_MESSAGE_SRVID) != SRVID_LIVING \
-                or load32(p + AT_MESSAGE_DATALEN) != LIVING_BYTES:
+                or not LIVING_BYTES <= load32(p + AT_MESSAGE_DATALEN) <= n - MESSAGE_DATA:
             Relays.node_message(self, p, n)
             return
-        process.until_us = self.now_us + LIVING_US
+        process.heard_us = self.now_us
+        process.file = hash64(p + MESSAGE_DATA + LIVING_BYTES, load32(p + AT_MESSAGE_DATALEN) - LIVING_BYTES)
         process.pnn = load32(p + MESSAGE_DATA + PID_SRVID_BYTES)
         memcpy(process.pid_srvid, p + MESSAGE_DATA, PID_SRVID_BYTES)
         if self.living.size() == WAITS_MAX:
             self.living.pop_front()
         self.living.push_back(process)
+
+    cdef int node_call(self, char *p, size_t n, cbool queued) noexcept nogil:
+        """Put a recall aside. In the queue of its record, it would hold up the calls of this site."""
+        cdef uint32_t pnn = load32(p + AT_SRCNODE)
+        cdef size_t i
+        cdef uint64_t file, until_us
+        if not self.is_far(pnn) or queued or n < CALL_DATA or load32(p + AT_CALL_KEYLEN) > n - CALL_DATA:
+            return Relays.node_call(self, p, n, queued)
+        file = hash64(p + CALL_DATA, load32(p + AT_CALL_KEYLEN))
+        for i in range(self.living.size(), 0, -1):
+            until_us = self.living[i - 1].heard_us + KEEP_US
+            if until_us <= self.now_us:
+                break
+            if self.living[i - 1].file == file and self.is_far(self.living[i - 1].pnn):
+                self.enqueue(&self.late, 0, p, n)
+                self.late_us = until_us if self.late_us == 0 else min(self.late_us, until_us)
+                return DONE
+        return Relays.node_call(self, p, n, queued)
 
     cdef cbool relay(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil:
         if self.is_far(pnn) and n >= CONTROL_DATA + PID_SRVID_BYTES \
@@ -182,7 +202,7 @@ cdef class FileLocks(Relays):
     cdef cbool is_living(self, uint32_t pnn, const char *pid_srvid) noexcept nogil:
         """True if node pnn has just said that this process exists."""
         cdef size_t i
-        while not self.living.empty() and self.living.front().until_us <= self.now_us:
+        while not self.living.empty() and self.living.front().heard_us + LIVING_US <= self.now_us:
             self.living.pop_front()
         for i in range(self.living.size()):
             if self.living[i].pnn == pnn and memcmp(self.living[i].pid_srvid, pid_srvid, PID_SRVID_BYTES) == 0:

@@ -176,12 +176,14 @@ def test_a_lock_reaches_a_waiting_process_within_two_round_trips(
 ) -> None:
     monkeypatch.setattr(network, "LINE_LOSS", 0.0)
     cluster = working()
-    holder, ranges = Asker(cluster, here, "locking.tdb"), Asker(cluster, there, "brlock.tdb")
+    holder = Asker(cluster, here, "locking.tdb")
+    held, ranges = (Asker(cluster, pnn, "brlock.tdb") for pnn in (here, there))
     waiter = wait_for_a_lock(cluster, there)
     keep_clocks_right(cluster)
     began_s = cluster.world.now_s
     holder.fetch_s(b"file")
     assert holder.finds_process(there) and holder.finds_process(there)
+    assert held.fetch_s(b"file") + holder.fetch_s(b"file") < 0.02, "the recall leaves time for the unlock"
     cluster.world.run(network.LINE_DELAY_S[0])  # The message that wakes the process.
     waiter.fetch_s(b"file")
     ranges.fetch_s(b"file")
