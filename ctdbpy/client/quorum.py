@@ -7,8 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.core.membership.profiles import AGREES
-from ctdbpy.core.quorum import Agreement, Rule, parse_agreement
+from ctdbpy.core.quorum import AGREES, Agreement, Rule, parse_agreement
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.structures import NodeEntry, Profile, Profiles

@@ -14,6 +14,9 @@ from enum import Enum
 from functools import cached_property
 from typing import Final, Self
 
+#: Feature: the node takes part in agreements on what nodes need in order to serve.
+AGREES: Final = "agreements"
+
 #: In the text of an agreement: separates the rule in force from the next one.
 _COMING: Final = " > "
 

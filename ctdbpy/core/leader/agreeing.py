@@ -15,8 +15,7 @@ from typing import Final
 
 from ctdbpy.core.leader.cluster_lock import ClusterLock
 from ctdbpy.core.leader.control_round import ControlRound, Failed
-from ctdbpy.core.membership.profiles import AGREES
-from ctdbpy.core.quorum import Agreement, Quorum, Rule, parse_agreement
+from ctdbpy.core.quorum import AGREES, Agreement, Quorum, Rule, parse_agreement
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import Str0
 from ctdbpy.wire.controls import Control

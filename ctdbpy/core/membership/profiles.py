@@ -12,14 +12,13 @@ from collections.abc import Iterable
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.quorum import AGREES
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
 from ctdbpy.wire.profiles import Profile, Profiles
 from ctdbpy.wire.srvids import SRVID_PROFILES
 
-#: Feature: the node takes part in agreements on what nodes need in order to serve.
-AGREES: Final = "agreements"
 #: What this release can do and older ones cannot, one word each.
 FEATURES: Final = (AGREES,)
 
