@@ -73,7 +73,7 @@ async def _set_recmode(components: Components, request: Request, mode: int) -> R
         return refuse(reason)
     if known != (state.generation, state.membership.map_is_new):
         return refuse("another recovery has begun")
-    state.set_recmode(RecoveryMode.NORMAL, f"node {request.pnn} says it is over")
+    state.set_recmode(RecoveryMode.NORMAL, f"node {request.pnn} has completed the recovery")
     components.serve_lease.recovered()
     return OK
 

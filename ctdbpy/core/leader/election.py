@@ -438,7 +438,7 @@ class Election:
             self._said = ""
             state.log(LogLevel.NOTICE, "this node leads")
             state.note("leader", state.pnn, "leads")
-            state.want_recovery(f"node {state.pnn} leads now")
+            state.want_recovery(f"node {state.pnn} has become the leader")
 
     # -- in detail ------------------------------------------------------------------------------
 

@@ -116,7 +116,9 @@ class ServeLease:
     def _say_why(self) -> None:
         if self._say_by_s is not None and self._state.lease.suspended:
             text = f"suspended until the next recovery, databases are frozen: {self._state.lease.suspended}"
-            self._state.log(LogLevel.WARNING, text)
+            # A node that shuts down gives up serving anyway.
+            is_ending = self._state.runstate is RunState.SHUTDOWN
+            self._state.log(LogLevel.INFO if is_ending else LogLevel.WARNING, text)
         self._say_by_s = None
 
     def leader_unreachable(self, pnn: int, reason: str) -> None:

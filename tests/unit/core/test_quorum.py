@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.effects import Log, UpdateGuard
+from ctdbpy.core.effects import Log, LogLevel, UpdateGuard
 from ctdbpy.core.inputs import (
     LeaseHeld,
     LeaseLost,
@@ -14,6 +14,7 @@ from ctdbpy.core.inputs import (
     Paused,
     PeerState,
     PeerStateChanged,
+    ShutdownAsked,
 )
 from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.wire.codecs import U32
@@ -223,6 +224,15 @@ def test_with_a_lock_a_node_is_suspended_if_an_unreachable_node_may_lead_next() 
     assert not cluster.nodes[0].node.state.lease.suspended
     heard_nobody(cluster, 0, 2)
     assert logged(cluster, 0, "no node leads, and node 1, which cannot be reached, may lead next")
+
+
+def test_a_leader_that_shuts_down_does_not_warn_that_it_is_suspended() -> None:
+    cluster = running(3, Quorum.LOCK)
+    cluster.cut(2, 1)
+    cluster.nodes[2].effects.clear()
+    cluster.give(2, ShutdownAsked("signal SIGTERM"))
+    lines = of_kind(cluster.nodes[2].effects, Log)
+    assert [line.level for line in lines if "suspended until" in line.text] == [LogLevel.INFO]
 
 
 def test_without_quorum_both_sides_continue_as_with_upstream() -> None:

@@ -126,7 +126,10 @@ def _place_unassigned(table: Assignment, distances: Distances) -> Iterator[int]:
         cost = min(costs.lowest)
         position = costs.lowest.index(cost)
         index, pnn = costs.rows[position], pnns[costs.cheapest[position]]
-        table.place(index, pnn, f"node {pnn} has the fewest similar addresses (cost {cost})")
+        if len(table.addresses[index].available_on) == 1:
+            table.place(index, pnn, f"only node {pnn} can serve it")
+        else:
+            table.place(index, pnn, f"node {pnn} has the fewest similar addresses (cost {cost})")
         costs.drop(position)
         costs.add(pnn, distances.squares(index, costs.rows))
 
