@@ -18,6 +18,8 @@ import os
 import select
 import signal
 import sys
+import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
@@ -32,6 +34,10 @@ FAILED: Final = "3"
 CHECK_S: Final = 5.0
 #: RADOS drops a lock that was not renewed for this time. The command line can give another one.
 DURATION_S: Final = 10
+#: The program ends after this part of that time without a renewal, so that the daemon can stop serving first.
+TRUSTED_SHARE: Final = 0.9
+#: How long Ceph may take for its first answer.
+CONNECT_S: Final = 30.0
 
 _RENEWED: Final = 1  # LIBRADOS_LOCK_FLAG_RENEW
 _LOCK: Final = "ctdb_reclock_mutex"
@@ -73,15 +79,46 @@ def hold_file(path: str) -> Iterator[Renewal]:
     yield CHECK_S, check
 
 
+class _Deadline:
+    """Ends the process at a set time. Calls of librados wait for ever if Ceph cannot be reached."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._timer: threading.Timer | None = None
+
+    def set(self, in_s: float | None) -> None:
+        """Replace the time. None: never."""
+        if self._timer is not None:
+            self._timer.cancel()
+        if in_s is not None:
+            if in_s <= 0:
+                self._end()
+            self._timer = threading.Timer(in_s, self._end)
+            self._timer.daemon = True
+            self._timer.start()
+
+    def _end(self) -> None:
+        try:
+            sys.stderr.write(f"{self._text}\n")
+            _say(FAILED)
+        finally:
+            os._exit(1)
+
+
 @contextmanager
 def hold_object(
     cluster: str, user: str, pool: str, name: str, duration_s: int = DURATION_S, namespace: str = ""
 ) -> Iterator[Renewal]:
-    """Hold an exclusive lock on a RADOS object, and renew it. Raises Contended and Failure."""
+    """Hold an exclusive lock on a RADOS object, and renew it. Raises Contended and Failure.
+
+    The process ends before a lock runs out that it could not renew: another node may take it then.
+    """
     try:
         rados: Any = importlib.import_module("rados")
     except ImportError:
         raise Failure("cannot talk to Ceph: Python has no module 'rados'; install python3-rados") from None
+    deadline = _Deadline(f"cannot lock RADOS object '{name}' of pool '{pool}': Ceph does not answer in time")
+    deadline.set(CONNECT_S)
     try:
         with (
             rados.Rados(name=user, clustername=cluster, conffile="") as connection,
@@ -90,15 +127,16 @@ def hold_object(
             objects.set_namespace(namespace)
 
             def lock(flags: int) -> None:
-                duration = duration_s or None
+                duration, asked_s = duration_s or None, time.monotonic()
                 objects.lock_exclusive(name, _LOCK, _LOCK, "CTDB cluster lock", duration, flags)
+                deadline.set(asked_s + duration * TRUSTED_SHARE - time.monotonic() if duration else None)
 
             try:
                 lock(0)
             except (rados.ObjectExists, rados.ObjectBusy):
                 raise Contended from None
             try:
-                yield (duration_s / 2 or CHECK_S), lambda: lock(_RENEWED)
+                yield (duration_s / 4 or CHECK_S), lambda: lock(_RENEWED)
             finally:
                 objects.unlock(name, _LOCK, _LOCK)
     except rados.Error as error:
