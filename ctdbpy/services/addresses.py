@@ -14,6 +14,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.config.addresses import parse_address
 from ctdbpy.services import configured
 from ctdbpy.services.event import Event
 
@@ -29,14 +30,9 @@ def public(event: Event) -> list[str]:
         text = (event.base / "public_addresses").read_text(encoding="utf-8-sig", errors="replace")
     except FileNotFoundError:
         return []
-    found = []
-    for line in text.splitlines():
-        word = line.strip().partition("/")[0]
-        try:
-            found.append(str(ipaddress.ip_address(word)))
-        except ValueError:
-            pass  # A comment, or a wrong line, which the daemon has reported.
-    return found
+    # Comments are left out, and wrong lines, which the daemon has reported.
+    found = (parse_address(line.strip().partition("/")[0]) for line in text.splitlines())
+    return [address for address in found if address is not None]
 
 
 def hosted(event: Event, net: Path = _NET) -> list[str]:

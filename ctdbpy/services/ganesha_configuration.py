@@ -25,7 +25,9 @@ WORD: Final = "ctdb"
 _INCLUDES_MAX: Final = 100
 _NAME_BYTES_MAX: Final = 4096
 _INCLUDE: Final = re.compile(r"^[ \t]*%include[ \t]+\"?([^\s\";]+)\"?[ \t;]*$", re.MULTILINE)
-_COMMENT: Final = re.compile(r"#.*")
+_QUOTED: Final = r""""(?:\\.|[^"\\])*"|'[^']*'"""
+#: A comment, or a text in quotes, in which '#' begins none.
+_COMMENT: Final = re.compile(rf"({_QUOTED})|#.*")
 
 
 class GaneshaConfiguration:
@@ -38,12 +40,11 @@ class GaneshaConfiguration:
 
     def exports(self) -> list[str]:
         """The exported directories."""
-        return re.findall(r"\bPath\s*=\s*\"?([^\s;\"]+)", self._text, re.IGNORECASE)
+        return [path for path in self._values("Path") if path]
 
     def value(self, name: str, default: str = "") -> str:
         """A parameter's value. If several blocks have the parameter, the first one counts."""
-        found = re.search(rf"\b{name}\s*=\s*(?:\"([^\"]*)\"|([^;\"}}]*))", self._text, re.IGNORECASE)
-        return default if found is None else (found[1] or found[2] or "").strip()
+        return next(iter(self._values(name)), default)
 
     @property
     def speaks_4(self) -> bool:
@@ -116,6 +117,10 @@ class GaneshaConfiguration:
 
     # -- private --------------------------------------------------------------------------------
 
+    def _values(self, name: str) -> list[str]:
+        found = re.findall(rf"\b{name}\s*=\s*({_QUOTED}|[^;\"}}\n]*)", self._text, re.IGNORECASE)
+        return [_unquoted(each.strip()) for each in found]
+
     @property
     def _backend(self) -> str:
         return self.value("RecoveryBackend", "fs").lower()
@@ -133,7 +138,7 @@ class GaneshaConfiguration:
             text = path.read_text(encoding="utf-8", errors="replace")
         except OSError as error:
             raise ServiceError(f"cannot read '{path}': {error.strerror}") from None
-        return _INCLUDE.sub(lambda found: self._include(path.parent / found[1]), _COMMENT.sub("", text))
+        return _INCLUDE.sub(lambda found: self._include(path.parent / found[1]), _COMMENT.sub(r"\1", text))
 
     def _include(self, path: Path) -> str:
         self._includes += 1
@@ -152,6 +157,12 @@ def names_from(clients: Iterable[str], addresses: set[str]) -> list[str]:
             name = rest.partition(":")[2].removesuffix(")")
             found.append(_from_hexadecimal(name) if name.startswith("0x") else name)
     return [name for name in found if name]
+
+
+def _unquoted(text: str) -> str:
+    if text.startswith('"'):
+        return re.sub(r"\\(.)", r"\1", text[1:-1])
+    return text[1:-1] if text.startswith("'") else text
 
 
 def _from_hexadecimal(text: str) -> str:

@@ -73,3 +73,8 @@ def test_a_listening_process_is_recognised(family: socket.AddressFamily, address
     assert addresses.listeners(port) == [address]
     listener.close()
     assert addresses.listeners(port) == []
+
+
+def test_addresses_count_in_every_form_that_the_daemon_takes(net: Path) -> None:
+    (net / "public_addresses").write_text("[2001:db8::9]/64 pub0\n::ffff:192.0.2.7/24 pub0\n")
+    assert addresses.hosted(event(net), net) == ["2001:db8::9", "192.0.2.7"]

@@ -383,3 +383,11 @@ def test_options_with_windows_line_ends_are_read(stand: Stand, mark: bytes, end:
     lines = (b"A=1", b"", b'B="two  words"', b"# c\xc3\xa9", b"\tC=caf\xc3\xa9")
     (stand.base / "script.options").write_bytes(mark + end.join(lines) + end)
     assert stand.shell("load_script_options; sh -c 'echo \"$A-$B-$C-\"'").said == "1-two  words-café-\n"
+
+
+def test_public_addresses_from_an_editor_on_windows_mean_the_same(stand: Stand) -> None:
+    text = "\ufeff# all floors\r\n10.0.0.1/24 eth0\r\n\r\n[2001:db8::1]/64 eth1"
+    (stand.base / "public_addresses").write_bytes(text.encode())
+    assert stand.shell("get_public_ifaces; printf '<%s>' $public_ifaces").said == "<eth0><eth1>"
+    dropped = stand.shell("drop_ip() { printf '<%s>' \"$1\"; }; drop_all_public_ips").said
+    assert dropped == "<10.0.0.1/24><2001:db8::1/64>"

@@ -95,3 +95,9 @@ def test_clients_of_a_node_that_stays_away_are_forgotten(tmp_path: Path) -> None
     state.write(tmp_path / "60.nfs" / "nodes-away", {"1": time.time() - FORGET_S - 1})
     nfs_clients.forget_nodes(event, cast(Records, known))
     assert known.clients == {0: {NEW}, 1: set()}
+
+
+@pytest.mark.parametrize("path", ['"/my files/#1"', "'/my files/#1'", r'"/my\ files/#1"'])
+def test_a_path_in_quotes_is_read_whole(tmp_path: Path, path: str) -> None:
+    text = f"# Bob's: Path = /old;\nEXPORT {{ Path = {path}; }} # it's new\nEXPORT {{ Path = /b ; }}"
+    assert configuration(tmp_path, text).exports() == ["/my files/#1", "/b"]
