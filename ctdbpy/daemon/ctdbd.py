@@ -17,6 +17,7 @@ from ctdbpy.config.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.daemon.start import run
 from ctdbpy.host.background import Background
 from ctdbpy.host.first_process import leave_first_process
+from ctdbpy.store.lifeline import set_name
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -36,6 +37,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("--version", action="version", version=f"ctdbd {ctdbpy.__version__}")
     options = parser.parse_args(argv)
+    # Watch scripts run `pgrep -x ctdbd`. Without this, the name is that of the file which started Python.
+    set_name("ctdbd")
     # A container ends when its process 1 ends, so process 1 must stay in the foreground.
     stays = options.interactive or os.getpid() == 1
     leave_first_process()

@@ -102,4 +102,5 @@ def test_without_interactive_it_moves_to_the_background_once_it_listens(lab: Lab
     assert second.returncode == 11
     assert "a daemon is running already" in second.stderr
     cluster.wait_healthy()
+    assert str(cluster.pid("n0")) in lab.run("n0", ["pgrep", "-x", "ctdbd"], timeout_s=LIMIT_S).stdout.split()
     cluster.stop("n0")
