@@ -20,6 +20,7 @@ from ctdbpy.config.configuration import (
     Configuration,
     cluster_problems,
     host_problems,
+    host_problems_of_files,
     host_warnings,
     load,
     load_cluster,
@@ -30,6 +31,7 @@ from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.secrets import open_to_all
 from ctdbpy.config.service_files import check_service_files
+from ctdbpy.config.upstream_files import UpstreamFiles
 from ctdbpy.errors import ConfigError, HostError
 
 _SCRIPT_LIMIT_S: Final = 20.0
@@ -40,8 +42,12 @@ def check_host(paths: Paths, file: Path | None) -> list[Finding]:
     try:
         configuration = load_target(paths, file)
     except ConfigError as wrong:
-        return [*map(error, _all_problems(paths, file, wrong)), *_of_services(paths, file, None)]
-    findings = [error(text) if " is ignored" in text else warning(text) for text in configuration.warnings]
+        return [
+            *_all_findings(paths, file, wrong),
+            *_of_services(paths, file, None),
+            *_of_scripts(paths, file),
+        ]
+    findings = [_rated(text) for text in configuration.warnings]
     findings += map(error, host_problems(configuration))
     findings += map(warning, host_warnings(configuration))
     findings += map(error, _own_address(configuration))
@@ -49,8 +55,7 @@ def check_host(paths: Paths, file: Path | None) -> list[Finding]:
     findings += map(warning, dict.fromkeys(_fence_secrets(configuration)))
     if file is None and (text := open_to_all(configuration, paths.cluster)):
         findings.append(warning(text))
-    if file is None or file.is_dir():
-        findings += map(warning, _missing_scripts(configuration.paths))
+    findings += _of_scripts(paths, file)
     if file is None:
         findings += map(error, _key_problems(paths))
         findings += map(warning, _said_by_scripts(paths))
@@ -72,14 +77,26 @@ def fence_notes(paths: Paths, file: Path | None) -> list[str]:
         return []  # `check_host` reports it.
 
 
-def _all_problems(paths: Paths, file: Path | None, wrong: ConfigError) -> list[str]:
-    """All mistakes of a cluster file. `wrong` is only the first one, because reading stops there."""
-    source = file or paths.cluster
+def _rated(text: str) -> Finding:
+    """A warning of the daemon. It counts as a mistake if a line has no effect."""
+    return error(text) if " is ignored" in text else warning(text)
+
+
+def _all_findings(paths: Paths, file: Path | None, wrong: ConfigError) -> list[Finding]:
+    """All that is wrong with files which cannot be loaded. `wrong` has only what stops the daemon."""
+    source, said = file or paths.cluster, str(wrong).split("\n")
+    is_directory = file is not None and file.is_dir()
     try:
-        text = None if source.is_dir() else read_text(source)
+        text = None if is_directory else read_text(source)
     except ConfigError:
-        text = None
-    return (text is not None and cluster_problems(text, str(source), paths)) or str(wrong).split("\n")
+        return [*map(error, said)]
+    if text is not None:
+        return [*map(error, cluster_problems(text, str(source), paths) or said)]
+    if file is not None and not is_directory:
+        return [*map(error, said)]
+    files = UpstreamFiles(files_in(paths, source) if is_directory else paths)
+    mistakes = (*(files.mistakes or said), *host_problems_of_files(files))
+    return [*map(error, mistakes), *map(_rated, files.warnings)]
 
 
 def _of_services(paths: Paths, file: Path | None, configuration: Configuration | None) -> Iterator[Finding]:
@@ -121,18 +138,27 @@ def _fence_secrets(configuration: Configuration) -> Iterator[str]:
                 yield str(wrong)
 
 
-def _missing_scripts(paths: Paths) -> Iterator[str]:
-    """Enabled event scripts whose file is missing, usually because its package was removed."""
+def _of_scripts(paths: Paths, file: Path | None) -> Iterator[Finding]:
+    """Warn if this host runs no event script, and about enabled ones whose package was removed."""
+    if file is not None and not file.is_dir():
+        return
     # Imported here because it imports asyncio, which takes a while.
     from ctdbpy.host.scripts import list_scripts
 
     try:
-        scripts = list_scripts(paths.event_scripts)
+        scripts = list_scripts((paths if file is None else files_in(paths, file)).event_scripts)
+    except FileNotFoundError:
+        scripts = ()
     except OSError:
         return
+    if file is None and not any(script.is_enabled for script in scripts):
+        yield warning(
+            "no event script is enabled, so this node counts as healthy even if its services fail; "
+            "choose from 'ctdbctl script list', and run 'ctdbctl script enable NAME'"
+        )
     for script in scripts:
         if script.is_missing:
-            yield (
+            yield warning(
                 f"event script '{script.name}' is enabled, but does not exist: '{script.path}' is a link to "
                 f"'{os.path.realpath(script.path)}'; it counts as disabled: install its package again, or "
                 f"run 'ctdbctl script disable {script.name}'"

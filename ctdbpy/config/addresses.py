@@ -65,7 +65,7 @@ def host_has(address: str) -> bool:
 def why_not_an_address(text: str) -> str:
     """Why `parse_address` refused the text, and how to correct it."""
     if "#" in text:
-        return "a comment cannot follow an address; put it on a line of its own in another file"
+        return "a comment cannot follow an address; remove it"
     if len(text.split()) > 1:
         return "write only one address on each line"
     if "%" in text:

@@ -78,7 +78,7 @@ def own_node(file: ClusterFile, own: Path, is_ours: Callable[[str], bool] | None
     named = read_text(own)
     if named is not None:
         for node in nodes:
-            if named.strip() in (str(node.number), node.name):
+            if named.strip() in (str(node.number), node.name or None):
                 return node
         known = ", ".join(node.name or str(node.number) for node in nodes)
         raise ConfigError(

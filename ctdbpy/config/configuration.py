@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -21,14 +20,12 @@ from ctdbpy.config.fences import (
     why_unusable,
 )
 from ctdbpy.config.files import read_text
-from ctdbpy.config.home_nodes import load_home_nodes
 from ctdbpy.config.locks import lock_problem, own_disk
-from ctdbpy.config.nodes import NodeAddress, address_not_listed, load_nodes, node_port, remarks
-from ctdbpy.config.old_variables import unread_warnings
+from ctdbpy.config.nodes import NodeAddress, node_port
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.public_addresses import PublicAddress, ignored_words, load_public_addresses
-from ctdbpy.config.settings import Settings, load_ctdb_conf, place_of
-from ctdbpy.config.tunables_file import load_tunables
+from ctdbpy.config.public_addresses import PublicAddress, labels
+from ctdbpy.config.settings import Settings, place_of
+from ctdbpy.config.upstream_files import UpstreamFiles
 from ctdbpy.config.values import Quorum
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
@@ -128,15 +125,21 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
         )
     if problem := cluster_fence_problem(file, node, settings, quorum):
         raise ConfigError(f"cannot load the settings: {file.source}:{problem}")
+    addresses = public_addresses_for(file, node.number)
     return Configuration(
         settings=settings,
         nodes=nodes,
-        public_addresses=public_addresses_for(file, node.number),
+        public_addresses=addresses,
         tunables=tunables_for(file, node),
         paths=paths.with_settings(settings),
         port=node_port(settings.port),
         quorum=quorum,
-        warnings=(*_unread(paths), *_unprotected(nodes, quorum), *_site_warnings(file, quorum)),
+        warnings=(
+            *_unread(paths, file.source),
+            *labels(addresses, file.source),
+            *_unprotected(nodes, quorum),
+            *_site_warnings(file, quorum),
+        ),
         script_options=file.services,
         home_nodes=tuple((each.address, each.home) for each in file.addresses if each.home is not None),
         fences=cluster_fences(file, settings),
@@ -154,63 +157,34 @@ def load_cluster_nodes(paths: Paths) -> tuple[NodeAddress, ...]:
 
 def load_files(paths: Paths) -> Configuration:
     """Read upstream's files. Raises ConfigError that lists all mistakes in all of them."""
-    problems: list[str] = []
-    settings, warnings = Settings(), tuple[str, ...]()
-    try:
-        settings, warnings = load_ctdb_conf(paths.conf)
-    except ConfigError as error:
-        problems.append(str(error))
-    paths = paths.with_settings(settings)
-    nodes: tuple[NodeAddress, ...] = ()
-    public_addresses: tuple[PublicAddress, ...] = ()
-    try:
-        # If ctdb.conf is wrong, it may name another nodes file. So a missing one is not reported.
-        if not problems or os.path.exists(paths.nodes):
-            nodes = load_nodes(paths.nodes)
-        if settings.node_address is not None and all(settings.node_address != node.address for node in nodes):
-            where = place_of(paths.conf, "cluster", "node address")
-            problems.append(f"{where}: {address_not_listed(settings.node_address, nodes)}")
-    except ConfigError as error:
-        set_by = f"{place_of(paths.conf, 'cluster', 'nodes list')}: " if settings.nodes_list else ""
-        problems.append(f"{set_by}{error}")
-    try:
-        public_addresses = load_public_addresses(paths.public_addresses)
-    except ConfigError as error:
-        problems.append(str(error))
-    problems += private_problems(nodes, public_addresses, paths.public_addresses)
-    tunables, tunable_errors = load_tunables(paths.tunables, paths.tunables_directory)
-    if problems:
-        raise ConfigError("\n".join((*problems, *tunable_errors)))
+    files = UpstreamFiles(paths)
+    if files.mistakes:
+        raise ConfigError("\n".join((*files.mistakes, *files.tunable_warnings)))
+    settings, nodes = files.settings, files.nodes
     quorum = settings.quorum_for(sum(not node.deleted for node in nodes))
     if option := unusable_fencing(settings, nodes, quorum):
         where = place_of(paths.conf, "cluster", option)
         raise ConfigError(f"cannot load the settings: {where}: {why_unusable(option)}")
-    homes: dict[str, int] = {}
-    home_errors: tuple[str, ...] = ()
-    try:
-        homes = load_home_nodes(paths.home_nodes)
-    except ConfigError as error:
-        home_errors = tuple(f"{line}; the whole file is ignored" for line in str(error).split("\n"))
     return Configuration(
         settings=settings,
         nodes=nodes,
-        public_addresses=public_addresses,
-        tunables=tunables,
-        paths=paths,
+        public_addresses=files.public_addresses,
+        tunables=files.tunables,
+        paths=files.paths,
         port=node_port(settings.port),
         quorum=quorum,
-        warnings=(
-            *warnings,
-            *unread_warnings(paths),
-            *remarks(nodes, paths.nodes),
-            *ignored_words(public_addresses, str(paths.public_addresses)),
-            *tunable_errors,
-            *home_errors,
-            *_unprotected(nodes, quorum),
-        ),
-        home_nodes=tuple(homes.items()),
+        warnings=(*files.warnings, *_unprotected(nodes, quorum)),
+        home_nodes=tuple(files.homes.items()),
         fences=command_fences(settings, nodes),
     )
+
+
+def host_problems_of_files(files: UpstreamFiles) -> Iterator[str]:
+    """`host_problems` for the valid lines of upstream's files that have mistakes."""
+    if problem := lock_problem(files.settings.lock or ""):
+        option = "recovery lock" if files.settings.cluster_lock is None else "cluster lock"
+        yield f"{place_of(files.paths.conf, 'cluster', option)}: {problem}"
+    yield from _interface_problems(files.public_addresses, str(files.paths.public_addresses))
 
 
 def host_problems(configuration: Configuration) -> tuple[str, ...]:
@@ -266,28 +240,18 @@ def _is_interface(name: str) -> bool:
         return False
 
 
-def private_problems(
-    nodes: tuple[NodeAddress, ...], public: tuple[PublicAddress, ...], source: Path
-) -> list[str]:
-    """Errors for public addresses that are also private ones. If one moved, a node would lose its links."""
-    private = {node.address: node.pnn for node in nodes if not node.deleted}
-    return [
-        f"{source}:{one.line}: cannot use public address '{one.address}': it is the private address of node "
-        f"{private[one.address]}; take it out of the public_addresses file"
-        for one in public
-        if one.address in private
-    ]
-
-
-def _unread(paths: Paths) -> Iterator[str]:
+def _unread(paths: Paths, source: str) -> Iterator[str]:
     """Warnings about upstream's files that have no effect, because there is a cluster file."""
     files = (paths.conf, Path(paths.nodes), paths.public_addresses, paths.home_nodes, paths.tunables)
     found = [str(path) for path in files if path.exists()]
+    is_used = source == str(paths.cluster)
+    name = f"'{source}'" if is_used else "this cluster file"
     if found:
-        yield f"'{paths.cluster}' is used; these files are not read: {', '.join(found)}"
+        reason = f"{name} is used;" if is_used else f"once {name} is applied,"
+        yield f"{reason} these files are not read: {', '.join(found)}"
     if paths.script_options.exists():
         yield (
-            f"'{paths.script_options}' overrides 'services' in '{paths.cluster}': "
+            f"'{paths.script_options}' overrides 'services' in {name}: "
             "take it over with 'ctdbctl config import', then move it away"
         )
 
@@ -298,6 +262,13 @@ def _site_warnings(file: ClusterFile, quorum: Quorum) -> Iterator[str]:
     nodes = [node for node in file.nodes if not node.deleted]
     if not file.home_site or len(main) == len(nodes):
         return
+    spelled = {file.home_site.lower(): file.home_site}
+    for node in nodes:
+        if (first := spelled.setdefault(node.site.lower(), node.site)) != node.site:
+            yield (
+                f"{file.source}:{node.line}: '{node.site}' and '{first}' count as two sites, so {node.title} "
+                "is remote; if they are one, spell them alike"
+            )
     if quorum is Quorum.MAJORITY and len(main) == 2:
         yield (
             f"{file.source}: the main site '{file.home_site}' stops if one of its two nodes fails, because "

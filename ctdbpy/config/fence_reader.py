@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Final
 
 from ctdbpy.config.addresses import parse_address, why_not_an_address
@@ -151,8 +152,10 @@ def _target_problem(kind: Kind, text: str) -> str:
             if text.endswith(_MANUAL):
                 return "it only asks a person; leave it out, and run 'ctdbctl node confirm-off NODE' instead"
         case Kind.DISK:
-            if not truth(text):
-                return "write 'disk: yes', or leave the device out"
+            with suppress(Invalid):
+                if truth(text):
+                    return ""
+            return "write 'disk: yes', or leave the device out; the setting 'disk heartbeat' names the disk"
         case Kind.COMMAND:
             if not text.startswith("/") or len(text.split()) > 1:
                 return "write the full path of a program, without arguments"

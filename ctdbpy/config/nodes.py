@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import socket
 import subprocess
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -41,7 +41,7 @@ class NodeAddress:
     """The text of a deleted node's line if it is not an address."""
 
 
-def remarks(nodes: Iterable[NodeAddress], source: str) -> Iterator[str]:
+def remarks(nodes: Sequence[NodeAddress], source: str) -> Iterator[str]:
     """A warning for each line that is a node only by mistake.
 
     For example, a comment counts as a deleted node and changes the numbers of all nodes below it.
@@ -53,10 +53,15 @@ def remarks(nodes: Iterable[NodeAddress], source: str) -> Iterator[str]:
                 f"write '#' before it if node {each.pnn} is deleted"
             )
         if each.remark:
+            advice = (
+                "No node follows it: remove the line on all nodes, unless a node once had this number"
+                if all(later.deleted for later in nodes[each.pnn :])
+                else "Without this line, all later nodes get other numbers, so remove it only while the "
+                "cluster is down on all nodes"
+            )
             yield (
                 f"{source}:{each.line}: '{each.remark}' counts as deleted node {each.pnn}, because this file "
-                "has no comments. Without this line, all later nodes get other numbers, so remove it only "
-                "while the cluster is down on all nodes"
+                f"has no comments. {advice}"
             )
 
 
@@ -67,9 +72,13 @@ def load_nodes(source: str | Path) -> tuple[NodeAddress, ...]:
     Raises ConfigError if the file or command is missing, if no node is left, or if an address is wrong or
     listed twice.
     """
-    name = str(source)
+    return parse_nodes(nodes_text(str(source)), str(source))
+
+
+def nodes_text(name: str) -> str:
+    """The text of the nodes file, or the output of `!command args`. Raises ConfigError."""
     if name.startswith("!"):
-        return parse_nodes(_output_of(name[1:]), name)
+        return _output_of(name[1:])
     text = read_text(Path(name))
     if text is None:
         raise ConfigError(
@@ -77,11 +86,19 @@ def load_nodes(source: str | Path) -> tuple[NodeAddress, ...]:
             "write it with the private address of every node, one on a line, the same on all nodes, or "
             "describe the cluster in /etc/ctdbpy/cluster.yaml"
         )
-    return parse_nodes(text, name)
+    return text
 
 
 def parse_nodes(text: str, source: str) -> tuple[NodeAddress, ...]:
     """Parse the text of a nodes file; `source` is its name for errors. Raises ConfigError for wrong lines."""
+    nodes, mistakes = nodes_of_lines(text, source)
+    if mistakes:
+        raise ConfigError(mistakes)
+    return nodes
+
+
+def nodes_of_lines(text: str, source: str) -> tuple[tuple[NodeAddress, ...], str]:
+    """A node for each line, also for a wrong one, and an error text for the wrong lines or ""."""
     nodes: list[NodeAddress] = []
     problems: list[str] = []
     seen: dict[str, int] = {}
@@ -97,7 +114,8 @@ def parse_nodes(text: str, source: str) -> tuple[NodeAddress, ...]:
             continue
         address = parse_address(line)
         if address is None:
-            problems.append(f"{source}:{number}: '{line}' is not valid: {why_not_an_address(line)}")
+            trap = " (on a line of its own it would count as a deleted node)" if "#" in line else ""
+            problems.append(f"{source}:{number}: '{line}' is not valid: {why_not_an_address(line)}{trap}")
         elif address in seen:
             problems.append(
                 f"{source}:{number}: '{address}' is on line {seen[address]} already; "
@@ -111,9 +129,7 @@ def parse_nodes(text: str, source: str) -> tuple[NodeAddress, ...]:
         problems.append(
             f"{source}:1: it names no node; write the private address of every node, one on a line"
         )
-    if problems:
-        raise ConfigError("cannot load the nodes: " + "\n".join(problems))
-    return tuple(nodes)
+    return tuple(nodes), "cannot load the nodes: " + "\n".join(problems) if problems else ""
 
 
 def address_not_listed(node_address: str | None, nodes: tuple[NodeAddress, ...]) -> str:

@@ -32,14 +32,26 @@ class PublicAddress:
 
 
 def ignored_words(addresses: Iterable[PublicAddress], source: str) -> Iterator[str]:
-    """A warning for each line with more than two words."""
+    """A warning for each line with more than two words. A comment is meant to have no effect."""
     for each in addresses:
-        if each.ignored:
+        if each.ignored and not each.ignored.startswith("#"):
             names = ",".join(each.interfaces)
             yield (
                 f"{source}:{each.line}: '{each.ignored}' has no effect, '{each.address}' can only use "
                 f"{names}; write several interfaces with commas and without blanks"
             )
+
+
+def labels(addresses: Iterable[PublicAddress], source: str) -> Iterator[str]:
+    """A warning for each interface such as `eth0:1`. The kernel reads a name only up to its colon."""
+    for each in addresses:
+        for name in each.interfaces:
+            interface, colon, _label = name.partition(":")
+            if interface and colon:
+                yield (
+                    f"{source}:{each.line}: '{name}' is a label, not an interface: '{each.address}' is put "
+                    f"on {interface}, without the label; write '{interface}'"
+                )
 
 
 def load_public_addresses(path: Path) -> tuple[PublicAddress, ...]:
@@ -50,6 +62,14 @@ def load_public_addresses(path: Path) -> tuple[PublicAddress, ...]:
 
 def parse_public_addresses(text: str, source: str) -> tuple[PublicAddress, ...]:
     """Parse the file's text; `source` is its name for errors. Raises ConfigError for all wrong lines."""
+    addresses, mistakes = valid_public_addresses(text, source)
+    if mistakes:
+        raise ConfigError(mistakes)
+    return addresses
+
+
+def valid_public_addresses(text: str, source: str) -> tuple[tuple[PublicAddress, ...], str]:
+    """The addresses of the valid lines, and an error text for the wrong lines or ""."""
     found: dict[str, PublicAddress] = {}
     problems: list[str] = []
     for number, raw in enumerate(text.split("\n"), start=1):
@@ -65,9 +85,8 @@ def parse_public_addresses(text: str, source: str) -> tuple[PublicAddress, ...]:
             )
         else:
             found[result.address] = replace(result, line=number)
-    if problems:
-        raise ConfigError("cannot load the public addresses: " + "\n".join(problems))
-    return tuple(found.values())
+    mistakes = "cannot load the public addresses: " + "\n".join(problems) if problems else ""
+    return tuple(found.values()), mistakes
 
 
 def parse_address_with_prefix(text: str) -> tuple[str, int] | str:
@@ -111,7 +130,7 @@ def _parse_line(line: str) -> PublicAddress | str:
     parsed = parse_address_with_prefix(words[0])
     if isinstance(parsed, str):
         return f"{parsed} INTERFACE" if parsed.endswith("ADDRESS/BITS") else parsed
-    match words[1:]:
+    match [] if words[1:] and words[1].startswith("#") else words[1:]:
         case []:
             return "the interface is missing; write ADDRESS/BITS INTERFACE[,INTERFACE...]"
         case [names, *rest]:

@@ -12,6 +12,8 @@ from typing import Final
 from ctdbpy.config.values import Invalid
 
 _FORM: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([A-Za-zµ]*)")
+#: Many languages write a thousand like this.
+_THOUSANDS: Final = re.compile(r"[1-9][0-9]{0,2}\.000")
 _HEXADECIMAL: Final = re.compile(r"0[xX][0-9a-fA-F]+")
 #: Units in microseconds.
 _TIMES: Final = {
@@ -57,6 +59,8 @@ def whole_number(text: str, unit: str = "") -> int:
     units = _SIZES if unit == "bytes" else _TIMES if unit in ("s", "ms", "us") else {}
     if found is None or (found[2] and found[2].lower() not in units):
         raise Invalid(_RULES.get(unit, "write a whole number"))
+    if _THOUSANDS.fullmatch(text):
+        raise Invalid(f"it may mean {text.partition('.')[0]} or {text.replace('.', '')}; write one of them")
     # Imported late: event scripts start often and only need `truth`.
     from fractions import Fraction
 

@@ -89,9 +89,20 @@ def load_ctdb_conf(path: Path) -> tuple[Settings, tuple[str, ...]]:
     As in upstream's daemon, unknown sections and options only cause warnings. Scripts have to be in the
     file's own directory. Raises ConfigError that lists all wrong lines.
     """
+    settings, warnings, mistakes = valid_settings(path)
+    if mistakes:
+        raise ConfigError(mistakes)
+    return settings, warnings
+
+
+def valid_settings(path: Path) -> tuple[Settings, tuple[str, ...], str]:
+    """The settings of the valid lines, the warnings, and an error text for the wrong lines or "".
+
+    Raises ConfigError if the file cannot be read.
+    """
     text = read_text(path)
     if text is None:
-        return Settings(), (f"'{path}' does not exist; every setting has its default",)
+        return Settings(), (f"'{path}' does not exist; every setting has its default",), ""
     problems: list[str] = []
     warnings: list[str] = []
     values: dict[str, Value] = {}
@@ -111,9 +122,7 @@ def load_ctdb_conf(path: Path) -> tuple[Settings, tuple[str, ...]]:
     if settings.quorum is Quorum.LOCK and settings.lock is None:
         where = place_of(path, "cluster", "quorum")
         problems.append(f"{where}: 'lock' needs a lock; set 'cluster lock' too")
-    if problems:
-        raise ConfigError("cannot load the settings: " + "\n".join(problems))
-    return settings, tuple(warnings)
+    return settings, tuple(warnings), "cannot load the settings: " + "\n".join(problems) if problems else ""
 
 
 def place_of(path: Path, section: str, option: str) -> str:

@@ -23,7 +23,6 @@ from ctdbpy.config.configuration import (
     host_problems,
     host_warnings,
     place_of_setting,
-    private_problems,
 )
 from ctdbpy.config.facts import FILES, facts_of, facts_text
 from ctdbpy.config.fence_devices import Levels
@@ -34,6 +33,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.public_addresses import PublicAddress, load_public_addresses
 from ctdbpy.config.script_options import script_options_text
 from ctdbpy.config.secrets import file_mode, open_to_all
+from ctdbpy.config.upstream_files import private_problems
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.errors import ConfigError

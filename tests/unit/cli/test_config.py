@@ -146,7 +146,7 @@ def test_upstreams_program_reads_the_configured_nodes(make: Cluster) -> None:
 
 
 #: Findings that are always there if the cluster runs on one host.
-_LOCAL = ("not read", "split", "lies on a disk of this host")
+_LOCAL = ("not read", "split", "lies on a disk of this host", "no event script is enabled")
 
 
 def test_a_cluster_without_mistakes(make: Cluster, config: Config) -> None:
@@ -221,6 +221,9 @@ def test_without_a_daemon_only_the_host_is_checked(make: Cluster, config: Config
     assert done.returncode == 0
     assert "warning: the other nodes were not asked: cannot connect to the daemon at " in done.stdout
     assert str(daemon.socket) in done.stdout
+    assert "warning: no event script is enabled" in done.stdout
+    (daemon.base / "events/legacy").mkdir(parents=True)
+    (daemon.base / "events/legacy/10.own.script").touch(0o755)
     local = config(daemon, "check", "--local", as_json=True)
     assert json.loads(local.stdout) == {"findings": []}
 
@@ -479,7 +482,7 @@ BROKEN: dict[str, tuple[dict[str, str], str, str]] = {
     "no nodes": ({"nodes": ""}, "{}/nodes:1: ", "one on a line"),
     "host name as node": ({"nodes": "{own}\nnode2\n"}, "{}/nodes:2: ", "write the numeric address"),
     "node twice": ({"nodes": "{own}\n{own}\n"}, "{}/nodes:2: ", "each node has its own address"),
-    "comment behind a node": ({"nodes": "{own} # first\n"}, "{}/nodes:1: ", "on a line of its own"),
+    "comment behind a node": ({"nodes": "{own} # first\n"}, "{}/nodes:1: ", "remove it"),
     "nodes out of order": (
         {"nodes": "10.9.9.9\n{own}\n"},
         "{}/nodes:2: node 0 runs at '{own}'",

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 from tests.unit.cli.conftest import Run
@@ -69,3 +70,31 @@ def test_a_cluster_key_and_passwords_that_cannot_be_used_are_named(run: Run, tmp
     # A directory stands for the cluster file in it.
     said = run("config", "check", "--local", str(tmp_path), **where).stdout
     assert f"password of a fence device from '{tmp_path}/secret': the file is UTF-16" in said
+
+
+def test_mistakes_in_upstreams_files_hide_no_other_finding(run: Run, tmp_path: Path) -> None:
+    (tmp_path / "ctdb.conf").write_text("[cluster]\nport = x\nleader timeot = 5\ncluster lock = !/no/such\n")
+    (tmp_path / "nodes").write_text("# first floor\n127.0.0.1\nnas2\n")
+    (tmp_path / "public_addresses").write_text("192.0.2.1 lo\n192.0.2.2/24 lo:1\n192.0.2.3/24 nosuch0\n")
+    (tmp_path / "home_nodes").write_text("192.0.2.2\n")
+    done = run("config", "check", "--local", str(tmp_path), CTDB_BASE=str(tmp_path), CTDB_TEST_MODE="1")
+    found = re.findall(rf"^(\w+): .*?{re.escape(str(tmp_path))}/(\S+:\d)", done.stdout, re.MULTILINE)
+    assert {place: level for level, place in found} == {
+        **dict.fromkeys(("ctdb.conf:2", "ctdb.conf:3", "ctdb.conf:4", "nodes:3", "home_nodes:1"), "error"),
+        **dict.fromkeys(("public_addresses:1", "public_addresses:3"), "error"),
+        **dict.fromkeys(("nodes:1", "public_addresses:2"), "warning"),
+    }
+    assert done.stdout.endswith("7 mistakes, 2 warnings\n")
+
+
+def test_warnings_about_a_given_file_name_no_other_cluster_file(run: Run, tmp_path: Path) -> None:
+    for name in ("nodes", "script.options"):
+        (tmp_path / name).touch()
+    file = tmp_path / "new.yaml"
+    file.write_text(
+        "nodes: [{number: 0, address: 127.0.0.1}]\naddresses: [{address: 192.0.2.1/24, interfaces: 'lo:1'}]\n"
+    )
+    said = run("config", "check", "--local", str(file), CTDB_BASE=str(tmp_path), CTDB_TEST_MODE="1").stdout
+    assert "cluster.yaml" not in said
+    assert f"once this cluster file is applied, these files are not read: {tmp_path}/nodes\n" in said
+    assert f"warning: {file}:2: 'lo:1' is a label, not an interface: '192.0.2.1' is put on lo" in said

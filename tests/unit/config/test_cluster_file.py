@@ -449,3 +449,21 @@ def test_a_file_for_a_newer_release_has_one_mistake(tmp_path: Path) -> None:
         "cannot load the cluster file: cluster.yaml:1: the file has version 2, and this release reads "
         "version 1; upgrade ctdbpy here"
     )
+
+
+def test_an_empty_file_does_not_make_a_host_the_first_node_without_a_name(tmp_path: Path) -> None:
+    (tmp_path / "node").write_text("\n")
+    with pytest.raises(ConfigError, match="write one of 0, 1"):
+        own_node(read_cluster(NODES, "cluster.yaml"), tmp_path / "node")
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("- {number: 2, address: 127.0.0.3, fence: [{disk: /dev/sdb}]}", "write 'disk: yes'"),
+        ("tunables: {RecBufferSizeLimit: 500.000}", "it may mean 500 or 500000"),
+    ],
+)
+def test_a_value_in_a_likely_but_wrong_form_is_explained(line: str, said: str) -> None:
+    with pytest.raises(ConfigError, match=f"file:4: .*{said}"):
+        read_cluster(NODES + line, "file")

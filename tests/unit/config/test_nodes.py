@@ -153,3 +153,11 @@ def test_a_deleted_node_causes_no_warning(line: str) -> None:
 def test_an_address_that_no_host_can_have_causes_a_warning() -> None:
     (told,) = remarks(parse_nodes("0.0.0.0\n10.0.0.2\n", "nodes"), "nodes")
     assert told.startswith("nodes:1: no host has the address '0.0.0.0'; write '#' before it")
+
+
+def test_the_advice_about_a_comment_depends_on_its_place() -> None:
+    above, last = remarks(parse_nodes("# first floor\n10.0.0.1\n# second floor\n", "nodes"), "nodes")
+    assert "later nodes get other numbers" in above
+    assert "No node follows it: remove the line" in last
+    with pytest.raises(ConfigError, match=r"remove it .* would count as a deleted node"):
+        parse_nodes("10.0.0.1 # first floor\n", "nodes")

@@ -29,7 +29,7 @@ def test_text_after_the_interfaces_is_ignored_as_by_ctdbd(rest: str) -> None:
     (found,) = parse_public_addresses(f"10.1.1.1/24 eth0{rest if rest[0] == ',' else ' ' + rest}", "file")
     assert found.interfaces == ("eth0",)
     told = list(ignored_words([found], "file"))
-    assert len(told) == (rest != ",")
+    assert len(told) == (rest not in (",", "# office"))
     assert all("'10.1.1.1' can only use eth0" in line for line in told)
 
 
@@ -76,3 +76,8 @@ def test_a_wrong_line_is_refused_with_its_number_and_reason(line: str, why: str 
 def test_an_address_may_be_listed_only_once() -> None:
     with pytest.raises(ConfigError, match=r"file:2: '10\.1\.1\.1' is there already"):
         parse_public_addresses("10.1.1.1/24 eth0\n10.1.1.1/16 eth1\n", "file")
+
+
+def test_a_comment_is_not_taken_for_an_interface() -> None:
+    with pytest.raises(ConfigError, match="the interface is missing"):
+        parse_public_addresses("10.1.1.1/24 # first floor", "file")

@@ -99,3 +99,8 @@ def test_an_address_that_can_move_between_sites_is_a_warning(tmp_path: Path) -> 
         "'192.0.2.1' can move between the sites" in each for each in configure(tmp_path, everywhere).warnings
     )
     assert not any("can move" in each for each in configure(tmp_path).warnings)
+
+
+def test_sites_that_differ_only_in_case_get_a_warning(tmp_path: Path) -> None:
+    warnings = configure(tmp_path, TWO_SITES.replace("2, site: berlin", "2, site: Berlin")).warnings
+    assert any(each.startswith("cluster.yaml:3: 'Berlin' and 'berlin' count as two") for each in warnings)

@@ -173,7 +173,7 @@ def test_a_node_with_upstreams_files_can_change_to_the_cluster_file(make: Cluste
     text += f"settings: {{cluster: {{port: {daemon.port}}}}}\n"
     report = configure(daemon, ConfigurationAction.STORE, text)
     assert report.problems == ""
-    assert "is used; these files are not read" in report.notes
+    assert "is applied, these files are not read" in report.notes
     assert configure(daemon).source == f"{daemon.base}/cluster.yaml"
     with daemon.connect() as connection:
         connection.ask(Control.RELOAD_NODES_FILE)
