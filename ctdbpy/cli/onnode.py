@@ -100,7 +100,8 @@ def _read_nodes(options: _Options) -> list[str]:
         raise _Failed(f"onnode: {error}") from None
     except OSError:
         raise _Failed(f'onnode: unable to open nodes file  "{path}"') from None
-    return ["".join(line.split("#", 1)[0].split()) for line in lines]
+    # The daemon gives an empty line no number. If it had one here, commands would run on the wrong node.
+    return ["".join(line.split("#", 1)[0].split()) for line in lines if line.strip()]
 
 
 def _has_nodes_elsewhere(nodes: Path) -> bool:

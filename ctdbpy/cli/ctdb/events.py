@@ -128,7 +128,17 @@ def _print_status(status: EventStatus) -> int:
         print(_script_line(script))
         if script.result not in (0, -errno.ENOEXEC):
             print(f"  OUTPUT: {script.output or ''}")
+        elif script.output:
+            print(_output_lines(script.output))
     return abs(status.summary)
+
+
+def _output_lines(output: str) -> str:
+    """The output of a script that succeeded, in the form of Samba 4.22. Samba 4.17 does not show it."""
+    lines = output.rstrip("\n").split("\n")
+    if len(lines) == 1:
+        return f"  OUTPUT: {lines[0]}"
+    return "\n    ".join(("  OUTPUT:", *lines))
 
 
 def _script_line(script: ScriptStatus) -> str:

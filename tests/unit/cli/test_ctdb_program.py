@@ -9,6 +9,7 @@ from __future__ import annotations
 import importlib
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -21,6 +22,7 @@ import pytest
 from ctdbpy.cli.ctdb.program import parse
 from ctdbpy.cli.ctdb.table import COMMANDS
 from ctdbpy.cli.ctdb.tool import Failed, Options, flags_text, parse_number
+from tests.unit.cli.warm import WarmPython
 from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, is_alive, wait_until
 
 Ctdb = Callable[..., subprocess.CompletedProcess[str]]
@@ -164,3 +166,25 @@ def test_it_reads_the_same_nodes_as_the_daemon(ctdb: Ctdb, tmp_path: Path) -> No
     (tmp_path / "others").write_text("10.0.0.2\n#10.0.0.3\n10.0.0.4\n")
     (tmp_path / "ctdb.conf").write_text(f"[cluster]\n  nodes list = {tmp_path}/others\n")
     assert ctdb("listnodes", **where).stdout == "10.0.0.2\n10.0.0.4\n"
+
+
+def test_the_output_of_scripts_that_succeed_is_shown(ctdb: Ctdb, make: Cluster) -> None:
+    (daemon,) = make()
+    scripts = daemon.base / "events/legacy"
+    scripts.mkdir(parents=True)
+    for name, body in {"10.silent": "", "20.one": "echo nearly full", "30.two": "echo a; echo b"}.items():
+        (scripts / f"{name}.script").write_text(f"#!/bin/sh\n{body}\n")
+        (scripts / f"{name}.script").chmod(0o755)
+    daemon.start()
+    done = ctdb("event", "status", "legacy", "init", CTDB_TEST_MODE="1", CTDB_BASE=str(daemon.base))
+    assert done.returncode == 0
+    assert re.sub(" +OK .*", "", done.stdout) == (
+        "10.silent\n20.one\n  OUTPUT: nearly full\n30.two\n  OUTPUT:\n    a\n    b\n"
+    )
+
+
+def test_onnode_numbers_nodes_as_the_daemon_does(python: WarmPython, tmp_path: Path) -> None:
+    (tmp_path / "nodes").write_text("\n192.0.2.1\n \n#192.0.2.2\n192.0.2.3\n")
+    environ = {**os.environ, "ONNODE_SSH": "echo", "CTDB_TEST_MODE": "1", "CTDB_BASE": str(tmp_path)}
+    done = python.run("ctdbpy.cli.onnode", ["2", "uptime"], environ, None, LIMIT_S)
+    assert done.stdout == "192.0.2.3 uptime"
