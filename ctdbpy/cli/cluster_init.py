@@ -19,7 +19,7 @@ import click
 
 from ctdbpy.cli.cluster import cluster
 from ctdbpy.cli.cluster_questions import Given, Questions
-from ctdbpy.cli.commands import Answer, asks, waits
+from ctdbpy.cli.commands import Answer, FormerlyN, asks, waits
 from ctdbpy.cli.host_orders import NOTHING, check_all, everywhere, names_of, need_all, reports_of
 from ctdbpy.cli.new_cluster import SOURCE, Answers, NewNode, cluster_file, without_place
 from ctdbpy.cli.new_host_checks import look
@@ -105,7 +105,13 @@ class Setup:
     help="What nodes need in order to serve. Default: a majority, with two nodes the lock.",
 )
 @click.option("--key", metavar="FILE", help="Use the keys in this file. Default: a new key.")
-@click.option("-n", "--dry-run", is_flag=True, help="Check the hosts and show the files, but change nothing.")
+@click.option(
+    "-n",
+    "--dry-run",
+    cls=FormerlyN,
+    is_flag=True,
+    help="Check the hosts and show the files, but change nothing.",
+)
 @asks
 @waits
 @click.pass_obj

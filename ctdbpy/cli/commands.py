@@ -69,6 +69,14 @@ class NodeType(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 h
 NODE: Final = NodeType()
 
 
+class FormerlyN(click.Option):
+    """An option that is not about a node, and that scripts may still give as -n. Help does not show -n."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        record = super().get_help_record(ctx)
+        return None if record is None else (record[0].removeprefix("-n, "), record[1])
+
+
 class Command(click.Command):
     """A command with the options --json and --only."""
 

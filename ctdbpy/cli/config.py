@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl config`: show, check, import and apply the configuration of the cluster."""
+"""`ctdbctl config`: show, check, change, import and apply the configuration of the cluster."""
 
 from __future__ import annotations
 
@@ -9,14 +9,15 @@ from pathlib import Path
 
 import click
 
-from ctdbpy.cli.commands import asks, group
-from ctdbpy.cli.config_apply import Ways, apply_file
+from ctdbpy.cli.commands import NODE, FormerlyN, asks, group
+from ctdbpy.cli.config_apply import Ways, apply_file, apply_text
 from ctdbpy.cli.config_check import check_cluster, facts_running, link_notes
 from ctdbpy.cli.config_host import check_host, cluster_text_of, fence_notes, files_in
 from ctdbpy.cli.remote import only_on_a_node
 from ctdbpy.cli.session import Session
 from ctdbpy.client.commands import configuration as commands
 from ctdbpy.client.configurations import Finding
+from ctdbpy.config.cluster_edits import HEADINGS, with_setting
 from ctdbpy.config.cluster_writer import cluster_data, cluster_text
 from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import facts_of, facts_text
@@ -29,7 +30,7 @@ _ETC = click.Path(exists=True, file_okay=False, path_type=Path)
 _FILE = click.Path(path_type=Path)
 
 config = group(
-    "Show, check, import and apply the configuration. /etc/ctdbpy/cluster.yaml configures the whole "
+    "Show, check, change, import and apply the configuration. /etc/ctdbpy/cluster.yaml configures the whole "
     "cluster. If it does not exist, upstream's files in /etc/ctdb are used."
 )
 
@@ -145,7 +146,7 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
 @config.command("apply")
 @click.argument("file", required=False, type=_FILE)
 @asks
-@click.option("-n", "--dry-run", is_flag=True, help="Only show what would be changed.")
+@click.option("-n", "--dry-run", cls=FormerlyN, is_flag=True, help="Only show what would be changed.")
 @click.option("--skip-unreachable", is_flag=True, help="Leave out nodes whose daemon cannot be reached.")
 @click.option(
     "--via",
@@ -173,6 +174,41 @@ def apply(
     """
     ways = Ways(only_say=dry_run, skip_unreachable=skip_unreachable, via=via, this_node=this_node)
     return apply_file(session, _paths(), file, ways)
+
+
+def _complete_names(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
+    names = (name.replace(" ", "-") for name in HEADINGS)
+    return [name for name in names if name.lower().startswith(begun.lower())]
+
+
+@config.command("set")
+@click.argument("name", shell_complete=_complete_names)
+@click.argument("value")
+@click.option("-n", "--node", type=NODE, metavar="NODE", help="Set it for this node alone (number or name).")
+@click.option("--script", metavar="SCRIPT", help="NAME is an option of this event script, or of 'all'.")
+@asks
+@click.option("--dry-run", is_flag=True, help="Only show what would be changed.")
+@click.option("--skip-unreachable", is_flag=True, help="Leave out nodes whose daemon cannot be reached.")
+@click.pass_obj
+def set_(
+    session: Session,
+    name: str,
+    value: str,
+    node: int | None,
+    script: str | None,
+    dry_run: bool,
+    skip_unreachable: bool,
+) -> int:
+    """Change one value in the cluster file, and apply the file on every node.
+
+    NAME is a setting (log-level), a tunable (MonitorInterval) or an option of event scripts
+    (CTDB_SAMBA_SKIP_SHARE_CHECK). Comments and all other lines of the file stay as they are.
+    """
+    paths = _paths()
+    before = cluster_text_of(paths.cluster)
+    text = with_setting(before, str(paths.cluster), name, value, node=node, script=script)
+    ways = Ways(only_say=dry_run, skip_unreachable=skip_unreachable, via=None)
+    return apply_text(session, paths, text, paths.cluster, ways, made_from=before)
 
 
 def _paths() -> Paths:

@@ -61,10 +61,21 @@ def apply_file(session: Session, paths: Paths, file: Path | None, ways: Ways) ->
     if ways.this_node:
         read_cluster(text, str(source))
         return _keep_here(session, text, source)
+    return apply_text(session, paths, text, source, ways)
+
+
+def apply_text(
+    session: Session, paths: Paths, text: str, source: Path, ways: Ways, *, made_from: str | None = None
+) -> int:
+    """Apply a file's text through this node's daemon, as `apply_file` does. made_from: See `make_plan`."""
     with closing(session.connect()) as connection:
         cluster = Cluster(connection)
         plan = make_plan(
-            cluster, text, source, skip_unreachable=ways.skip_unreachable or ways.via is not None
+            cluster,
+            text,
+            source,
+            skip_unreachable=ways.skip_unreachable or ways.via is not None,
+            made_from=made_from,
         )
         said = plan.told()
         _show_changes(session, said, ways)

@@ -45,7 +45,7 @@ _ROWS: Final = {
     ),
     "fence": ("ctdbpy.cli.fence", "fence", "Fence devices, which switch off lost nodes."),
     "o2cb": ("ctdbpy.cli.ocfs2", "o2cb", "OCFS2's own cluster stack: settings, nodes, heartbeats."),
-    "config": ("ctdbpy.cli.config", "config", "Show, check, import and apply the configuration."),
+    "config": ("ctdbpy.cli.config", "config", "Show, check, change, import and apply the configuration."),
     "qualify": (
         "ctdbpy.cli.qualify",
         "qualify",
@@ -122,17 +122,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout = open(os.devnull, "w")  # noqa: SIM115
     session = Session()
     try:
-        code = ctdbctl.main(argv, prog_name="ctdbctl", standalone_mode=False, obj=session)
+        code = _run(argv, session)
         sys.stdout.flush()
-    except CtdbpyError as error:
-        sys.stdout.flush()
-        sys.stderr.write(f"ctdbctl: {session.named(str(error))}\n")
-        return EXIT_FAILED
-    except click.ClickException as error:
-        error.show()
-        return error.exit_code
-    except click.Abort:
-        return EXIT_FAILED
     except BrokenPipeError:
         # The reader, such as `head`, has closed the pipe. Python would fail again when it flushes at exit.
         _give_up_output()
@@ -146,6 +137,26 @@ def main(argv: Sequence[str] | None = None) -> int:
         return EXIT_FAILED
     finally:
         session.close()
+    return code
+
+
+def _run(argv: Sequence[str] | None, session: Session) -> int:
+    """Run the command, and report why it could not be done."""
+    try:
+        code = ctdbctl.main(argv, prog_name="ctdbctl", standalone_mode=False, obj=session)
+    except CtdbpyError as error:
+        sys.stdout.flush()
+        sys.stderr.write(f"ctdbctl: {session.named(str(error))}\n")
+        session.show_error(session.named(str(error)), EXIT_FAILED)
+        return EXIT_FAILED
+    except click.ClickException as error:
+        error.show()
+        # Parsing may have ended before it came to this option.
+        session.as_json |= "--json" in (sys.argv if argv is None else argv)
+        session.show_error(error.format_message(), error.exit_code)
+        return error.exit_code
+    except click.Abort:
+        return EXIT_FAILED
     return code if isinstance(code, int) else 0
 
 

@@ -223,6 +223,7 @@ def show_records(session: Session, records: Iterable[tuple[bytes, RecordHeader, 
         answer = record_answer(key, header, value)
         if session.as_json:
             click.echo(("," if count else '{"records": [') + "\n" + json.dumps(answer), nl=False)
+            session.has_answered = True
         else:
             click.echo(record_text(answer), nl=False)
         count += 1

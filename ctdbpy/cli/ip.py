@@ -75,6 +75,10 @@ def move(session: Session, address: str, pnn: int) -> None:
 def add(session: Session, network: str, interface: str, node: int | None) -> None:
     """Add an address to a node until its daemon ends, and distribute addresses."""
     wait = session.wait is not False
+    device, colon, _label = interface.partition(":")
+    if device and colon:
+        click.echo(f"note: '{interface}' is a label, not an interface; {device} is used", err=True)
+        interface = device
     session.tell(session.run(commands.add, network=network, interface=interface, node=node, wait=wait))
 
 

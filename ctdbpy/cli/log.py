@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from ctdbpy.cli.commands import about_node, answers, group
+from ctdbpy.cli.commands import FormerlyN, about_node, answers, group
 from ctdbpy.cli.session import Session
 from ctdbpy.client.commands import configuration
 from ctdbpy.config.paths import Paths
@@ -25,6 +25,7 @@ log = group("The daemon's log.")
 @click.option(
     "-n",
     "--lines",
+    cls=FormerlyN,
     type=click.IntRange(1),
     default=50,
     show_default=True,

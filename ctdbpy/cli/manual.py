@@ -35,7 +35,8 @@ whenever it has changed, in JSON one answer on a line.
 
 In JSON, `node` is the number of a node and `name` its name. A time is `at`, or a field that ends with _at, in
 ISO 8601 and UTC; in text, times are local. A yes or no is true or false. Fields of older releases are still
-there.
+there. A command that fails before it has an answer prints an object with `error` and `exit_code` instead. The
+same text goes to standard error.
 
 `why` shows the reasons that a node itself reports. For a node that cannot be reached, it shows the last ones,
 and why the link to it broke. Nodes that run upstream's daemon report no reasons.

@@ -109,12 +109,22 @@ def continue_(session: Session, node: int | None) -> None:
 
 @node.command("ban")
 @a_node
-@click.option("--seconds", type=SECONDS, required=True, metavar="TIME", help="For how long: 300, 5min, 1h.")
+@click.option(
+    "--seconds",
+    type=SECONDS,
+    metavar="TIME",
+    help="For how long: 300, 5min, 1h. Default: the tunable RecoveryBanPeriod.",
+)
 @asks
 @waits
 @click.pass_obj
-def ban(session: Session, node: int | None, seconds: int) -> None:
+def ban(session: Session, node: int | None, seconds: int | None) -> None:
     """Keep a node out of the cluster for some time."""
+    if seconds is None:
+        # Imported here because no other command of this group needs it.
+        from ctdbpy.client.commands.configuration import get_tunable
+
+        seconds = session.run(get_tunable, tunable="RecoveryBanPeriod").value
     session.confirm(QUESTIONS[nodes.ban].format(node=_named(node), seconds=seconds))
     session.tell(session.run(nodes.ban, seconds=seconds, node=node, wait=session.wait is not False))
 

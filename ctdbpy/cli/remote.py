@@ -22,7 +22,7 @@ _WORKING: Final[Mapping[str, tuple[str, ...]]] = {
     "db": ("backup", "restore", "show-backup", "file-get", "file-put"),
     **dict.fromkeys(("script", "event"), ("list", "enable", "disable")),
     "cluster": ("init", "new-host", "key"),
-    "config": ("import",),
+    "config": ("import", "set"),
     "log": ("show",),
 }
 

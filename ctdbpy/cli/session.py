@@ -59,6 +59,8 @@ class Session:
     credentials: str | None = None
     #: Set while a command is repeated: gets its answers and texts in place of the terminal.
     watch: Callable[[Mapping[str, Any], str], None] | None = None
+    #: True once an answer, or its beginning, has been printed.
+    has_answered: bool = False
     _client: Client | None = None
 
     def connect(self) -> Connection:
@@ -130,6 +132,7 @@ class Session:
         """Print an answer: as text, as JSON, or one field of it alone."""
         record = record_of(answer)
         text = self._text(record, to_text)
+        self.has_answered = True
         if self.watch is not None:
             self.watch(record, text)
         else:
@@ -148,6 +151,11 @@ class Session:
         if to_text is not None:
             return self.named(to_text(answer))
         return tables.text_of(answer, terminal_width(), paint)
+
+    def show_error(self, text: str, exit_code: int) -> None:
+        """With --json, print an error in place of the answer. A single answer stays a single document."""
+        if self.as_json and not self.only and (self.is_compact or not self.has_answered):
+            click.echo(json.dumps({"error": text, "exit_code": exit_code}))
 
     def done(self, text: str, **facts: object) -> None:
         """Print that something has been done."""

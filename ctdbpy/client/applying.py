@@ -27,6 +27,7 @@ from ctdbpy.config.facts import (
     SERVICE,
     TUNABLE,
     changes,
+    identity_of,
     parse_facts,
 )
 from ctdbpy.config.loglevels import LOG_LEVELS
@@ -56,7 +57,7 @@ class Plan:
     """A cluster file that all reachable nodes have accepted, and what it would change.
 
     absent: Nodes of the file and the cluster that cannot be asked. fresh: Nodes that are not in the cluster
-    yet.
+    yet. replaces: The only file that it may replace, as in the fact FILES; "" for any.
     """
 
     text: str
@@ -66,6 +67,7 @@ class Plan:
     absent: tuple[int, ...]
     fresh: tuple[int, ...]
     changes: _Changes
+    replaces: str = ""
 
     def told(self) -> list[str]:
         """The changes as lines of text."""
@@ -76,8 +78,13 @@ class Plan:
         return {pnn: names for pnn, changed in self.changes.items() if (names := _need_restart(changed))}
 
 
-def make_plan(cluster: Cluster, text: str, source: Path, *, skip_unreachable: bool) -> Plan:
-    """Have all nodes check a cluster file. Raises ClientError and ConfigError; nothing is changed."""
+def make_plan(
+    cluster: Cluster, text: str, source: Path, *, skip_unreachable: bool, made_from: str | None = None
+) -> Plan:
+    """Have all nodes check a cluster file. Raises ClientError and ConfigError; nothing is changed.
+
+    made_from: The text of which `text` is an edit. All nodes must have it, or the edit would undo others.
+    """
     wanted = read_cluster(text, str(source))
     nodes = cluster.nodes()
     reachable = connected(nodes)
@@ -91,9 +98,12 @@ def make_plan(cluster: Cluster, text: str, source: Path, *, skip_unreachable: bo
     members = [node.number for node in wanted.nodes if not node.deleted]
     if problem := why_not_reload(cluster.connection, nodes, members):
         raise ClientError(f"cannot apply '{source}', nothing was changed: {problem}")
+    replaces = "" if made_from is None else identity_of(read_cluster(made_from, str(source)))
+    if replaces:
+        _kept(cluster, reachable, replaces)
     changed = _look(cluster, text, source, reachable)
     fresh = _fresh(wanted, nodes)
-    return Plan(text, source, wanted, tuple(reachable), tuple(absent), tuple(fresh), changed)
+    return Plan(text, source, wanted, tuple(reachable), tuple(absent), tuple(fresh), changed, replaces)
 
 
 def carry_out(cluster: Cluster, plan: Plan, keep_there: KeepThere) -> list[str]:
@@ -101,7 +111,7 @@ def carry_out(cluster: Cluster, plan: Plan, keep_there: KeepThere) -> list[str]:
 
     Raises ClientError if a node does not store it. The text says whether others have done so.
     """
-    kept = _kept(cluster, plan.reachable)
+    kept = _kept(cluster, plan.reachable, plan.replaces)
     first, *others = sorted(plan.reachable)
     # Always begin with the same node. If two administrators apply files at the same time, that node refuses
     # the second one before anything is changed.
@@ -182,10 +192,20 @@ def _told(plan: _Changes) -> Iterator[str]:
 # -- the changes ------------------------------------------------------------------------------------
 
 
-def _kept(cluster: Cluster, nodes: Collection[int]) -> dict[int, str]:
-    """The value of the fact FILES on each node: it identifies the file that the node has stored now."""
+def _kept(cluster: Cluster, nodes: Collection[int], expected: str) -> dict[int, str]:
+    """The value of the fact FILES on each node: it identifies the file that the node has stored now.
+
+    Raises ClientError if a node has another one than `expected`, unless that is "".
+    """
     reports, _findings = ask_nodes(cluster.connection, ConfigurationRequest(ConfigurationAction.READ), nodes)
-    return {pnn: parse_facts(report.found).get(FILES, "") for pnn, report in reports.items()}
+    kept = {pnn: parse_facts(report.found).get(FILES, "") for pnn, report in reports.items()}
+    if expected and (others := [pnn for pnn in nodes if kept.get(pnn) != expected]):
+        raise ClientError(
+            f"cannot apply it, nothing was changed: the configuration on node {_numbers(others)} is another "
+            "one, or has a mistake; see 'ctdbctl config check', and run 'ctdbctl config apply' with the "
+            "right file"
+        )
+    return kept
 
 
 def _store(

@@ -44,9 +44,9 @@ def _lines(file: ClusterFile) -> Iterator[str]:
     at_top = [given for given in file.settings if (given.section, given.option) in top]
     if at_top:
         yield ""
-        yield from (f"{top[each.section, each.option]}: {_quoted(each.text)}" for each in at_top)
+        yield from (f"{top[each.section, each.option]}: {quoted(each.text)}" for each in at_top)
     if file.main_site:
-        yield from ("", f"main site: {_quoted(file.main_site)}")
+        yield from ("", f"main site: {quoted(file.main_site)}")
     if file.addresses:
         yield from ("", "addresses:")
         for address in file.addresses:
@@ -63,10 +63,10 @@ def _lines(file: ClusterFile) -> Iterator[str]:
 def _node(node: ClusterNode) -> Iterator[str]:
     yield f"  - number: {node.number}"
     if node.name:
-        yield f"    name: {_quoted(node.name)}"
-    yield "    deleted: true" if node.deleted else f"    address: {_quoted(node.address)}"
+        yield f"    name: {quoted(node.name)}"
+    yield "    deleted: true" if node.deleted else f"    address: {quoted(node.address)}"
     if node.site:
-        yield f"    site: {_quoted(node.site)}"
+        yield f"    site: {quoted(node.site)}"
     if node.fences:
         yield "    fence:"
         yield from (f"      - {_level(level)}" for level in node.fences)
@@ -82,14 +82,14 @@ def _level(level: tuple[FenceDevice, ...]) -> str:
 
 
 def _device(device: FenceDevice) -> Iterator[str]:
-    yield f"{device.kind.value}: {_quoted(device.target)}"
+    yield f"{device.kind.value}: {quoted(device.target)}"
     if device.kind is Kind.AGENT:
         for name, pairs in (("options", device.options), ("secrets", device.secrets)):
             if pairs:
-                yield f"{name}: {{{', '.join(f'{_quoted(key)}: {_quoted(text)}' for key, text in pairs)}}}"
+                yield f"{name}: {{{', '.join(f'{quoted(key)}: {quoted(text)}' for key, text in pairs)}}}"
     else:
-        yield from (f"{name}: {_quoted(text)}" for name, text in device.options)
-        yield from (f"{name} file: {_quoted(path)}" for name, path in device.secrets)
+        yield from (f"{name}: {quoted(text)}" for name, text in device.options)
+        yield from (f"{name} file: {quoted(path)}" for name, path in device.secrets)
     if device.delay_s:
         yield f"delay: {device.delay_s}"
     if device.timeout_s != device.kind.timeout_s:
@@ -97,10 +97,10 @@ def _device(device: FenceDevice) -> Iterator[str]:
 
 
 def _address(address: ClusterAddress, at_site: frozenset[int]) -> Iterator[str]:
-    yield f"  - address: {_quoted(f'{address.address}/{address.prefix}')}"
-    yield f"    interfaces: [{', '.join(map(_quoted, address.interfaces))}]"
+    yield f"  - address: {quoted(f'{address.address}/{address.prefix}')}"
+    yield f"    interfaces: [{', '.join(map(quoted, address.interfaces))}]"
     if address.site:
-        yield f"    site: {_quoted(address.site)}"
+        yield f"    site: {quoted(address.site)}"
     if address.nodes is not None and not (address.site and address.nodes == at_site):
         yield f"    nodes: [{', '.join(map(str, sorted(address.nodes)))}]"
     if address.home is not None:
@@ -111,7 +111,7 @@ def _settings(settings: Iterable[Given], indent: str) -> Iterator[str]:
     by_section = sorted(settings, key=lambda each: each.section)
     for section, rows in groupby(by_section, key=lambda each: each.section):
         yield f"{indent}{section}:"
-        yield from (f"{indent}  {each.option}: {_quoted(each.text)}" for each in rows)
+        yield from (f"{indent}  {each.option}: {quoted(each.text)}" for each in rows)
 
 
 def _tunables(tunables: Iterable[tuple[str, int]], indent: str) -> Iterator[str]:
@@ -128,7 +128,8 @@ def _services(options: Iterable[ScriptOption]) -> Iterator[str]:
         yield from (f"    {each.name}: {json.dumps(each.value, ensure_ascii=False)}" for each in of_script)
 
 
-def _quoted(text: str) -> str:
+def quoted(text: str) -> str:
+    """A value as YAML: in quotes, unless it means the same without them."""
     if _PLAIN.fullmatch(text) and text not in _NOTHING:
         return text
     return json.dumps(text, ensure_ascii=False)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.config.cluster_file import ClusterFile
 from ctdbpy.config.configuration import Configuration
 from ctdbpy.config.fence_devices import levels_text
 from ctdbpy.config.loglevels import LOG_LEVELS
@@ -63,8 +64,13 @@ def facts_of(configuration: Configuration) -> dict[str, str]:
     for option in configuration.script_options or ():
         facts[f"{SERVICE}{option.script} {option.name}"] = option.value
     cluster = configuration.cluster
-    facts[FILES] = "upstream's files" if cluster is None else f"cluster.yaml {cluster.digest}"
+    facts[FILES] = "upstream's files" if cluster is None else identity_of(cluster)
     return facts
+
+
+def identity_of(file: ClusterFile) -> str:
+    """The value of the fact FILES on a node with this cluster file."""
+    return f"cluster.yaml {file.digest}"
 
 
 def _place_of(node: NodeAddress) -> str:

@@ -367,7 +367,7 @@ def test_ctdbctl_answers_the_same_through_the_api(api, capfd, monkeypatch):
         for way in (("--socket", str(api.daemon.socket)), ("--api", api.unix)):
             code = main([*way, "--json", *line.split()])
             said = capfd.readouterr()
-            assert said.out, (line, said.err)
+            assert said.out and "error" not in json.loads(said.out), (line, said.err)
             yield code, json.loads(said.out)
 
     for line in re.split("[;\n]", STEADY.strip()):
@@ -379,7 +379,8 @@ def test_ctdbctl_answers_the_same_through_the_api(api, capfd, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "line", ["script disable 10.own", "event list", "log show", "cluster key make", "node file"]
+    "line",
+    ["script disable 10.own", "event list", "log show", "cluster key make", "node file", "config set port 1"],
 )
 def test_with_api_ctdbctl_leaves_its_own_computer_alone(line, tmp_path, monkeypatch, capfd):
     monkeypatch.setenv("CTDB_TEST_MODE", "1")

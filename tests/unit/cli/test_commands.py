@@ -15,6 +15,7 @@ import click
 import pytest
 
 from ctdbpy.cli.ctdbctl import ctdbctl
+from ctdbpy.cli.session import Session
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
@@ -306,3 +307,47 @@ def test_a_running_node_cannot_be_confirmed_as_off(run: Run, daemon: Daemon) -> 
     assert "node 0 is connected: it runs" in done.stderr
     done = run("node", "confirm-off", "5", "--yes", socket=daemon.socket)
     assert "there is no node 5" in done.stderr
+
+
+def test_help_teaches_n_only_for_a_node_and_older_meanings_still_work() -> None:
+    older = set()
+    for words, command in commands():
+        for option in command.params:
+            if "-n" in option.opts and "--node" not in option.opts:
+                older.add(" ".join(words))
+                assert "-n," not in command.get_help(click.Context(command)), words
+    assert older == {"events", "log show", "config apply", "cluster init"}
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "said"),
+    [
+        ("--json why", 1, "cannot connect to the daemon"),
+        ("db cat kept.tdb --json", 1, "cannot connect to the daemon"),
+        ("node frobnicate --json", 2, "No such command"),
+    ],
+)
+def test_with_json_an_error_is_json_too(run: Run, line: str, code: int, said: str) -> None:
+    done = run(*line.split())
+    answer = json.loads(done.stdout)
+    assert done.returncode == answer["exit_code"] == code
+    assert said in answer["error"] and answer["error"] in done.stderr
+
+
+def test_an_error_after_an_answer_adds_no_second_document(capsys: pytest.CaptureFixture[str]) -> None:
+    session = Session(as_json=True)
+    session.show({"nodes": []})
+    session.show_error("cannot go on", 1)
+    assert json.loads(capsys.readouterr().out) == {"nodes": []}
+
+
+def test_a_ban_without_a_time_lasts_as_long_as_one_by_the_leader(run: Run, daemon: Daemon) -> None:
+    for line in ("tunable set RecoveryBanPeriod 777", "node ban --yes"):
+        assert run(*line.split(), socket=daemon.socket).returncode == 0
+    daemon.wait_log("banned for 777 s")
+
+
+def test_a_label_in_place_of_an_interface_gets_a_note(run: Run) -> None:
+    assert (
+        "'lo:1' is a label, not an interface; lo is used" in run("ip", "add", "192.0.2.9/24", "lo:1").stderr
+    )

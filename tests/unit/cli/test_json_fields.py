@@ -67,7 +67,7 @@ def test_no_field_of_an_answer_is_removed(
         capfd.readouterr()
         main(["--json", *question.split()])
         said = capfd.readouterr()
-        assert said.out, f"{question}: {said.err}"
+        assert said.out and "error" not in json.loads(said.out), f"{question}: {said.err}"
         return json.loads(said.out)
 
     wait_until(lambda: ask("node history")["intervals"], "an interval of the history is over")

@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A value is set at its place in a cluster file, and all other text stays."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from ctdbpy.config.cluster_edits import with_setting
+from ctdbpy.config.cluster_reader import read_cluster
+from ctdbpy.config.table import SETTINGS
+from ctdbpy.errors import ConfigError
+from tests.tidy.tree import ROOT
+
+NODES = "nodes:\n- {number: 4, address: 10.0.0.1} # Zoë's\n"
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("# end", "# end\ntunables:\n  MonitorInterval: 9\n"),
+        ("...\n", "tunables:\n  MonitorInterval: 9\n...\n"),
+        ("tunables: # few\nquorum: none\n", "tunables: # few\n  MonitorInterval: 9\nquorum: none\n"),
+        ("tunables: ~\n", "tunables: {MonitorInterval: 9}\n"),
+        ("tunables: {}\n", "tunables: {MonitorInterval: 9}\n"),
+        ("tunables: {EnableBans: no,}\n", "tunables: {EnableBans: no, MonitorInterval: 9,}\n"),
+        ("tunables:\n    monitorinterval: '5'  # why\n", "tunables:\n    monitorinterval: 9  # why\n"),
+        ("tunables:\n MonitorInterval: >-\n  5\n# x\n", "tunables:\n MonitorInterval: 9\n# x\n"),
+        ("tunables:\n EnableBans: 0 # a\n# b\n", "tunables:\n EnableBans: 0 # a\n MonitorInterval: 9\n# b\n"),
+    ],
+)
+def test_the_form_of_the_file_stays(before: str, after: str) -> None:
+    assert with_setting(NODES + before, "file", "MonitorInterval", "9") == NODES + after
+
+
+def test_each_kind_of_name_finds_its_place_in_the_example() -> None:
+    text = example = (ROOT / "etc/cluster.yaml").read_text()
+    text = with_setting(text, "file", "Log-Level", "INFO")
+    text = with_setting(text, "file", "cluster lock", '!/bin/lock "a: b" #1')
+    text = with_setting(text, "file", "leader_capability", "no", node=2)
+    text = with_setting(text, "file", "monitorinterval", "1min", node=1)
+    text = with_setting(text, "file", "CTDB_SAMBA_SKIP_SHARE_CHECK", "no", script="50.samba.script")
+    text = with_setting(text, "file", "CTDB_SAMBA_SKIP_SHARE_CHECK", "yes")
+    file = read_cluster(text, "file")
+    assert {each.option: each.text for each in file.settings} == {
+        "cluster lock": '!/bin/lock "a: b" #1',
+        "location": "syslog",
+        "log level": "INFO",
+    }
+    assert [(each.option, each.text) for each in file.nodes[2].settings] == [("leader capability", "no")]
+    assert file.nodes[1].tunables == (("MonitorInterval", 60),)
+    assert [(each.script, each.value) for each in file.services] == [("50.samba", "yes")]
+    assert all(line in text for line in example.splitlines() if line.startswith("#"))
+
+
+def test_the_name_of_a_setting_is_enough_to_find_its_section() -> None:
+    assert len({row.option for row in SETTINGS}) == len(SETTINGS)
+
+
+@pytest.mark.parametrize(
+    ("name", "where", "said"),
+    [
+        ("MonitorIntervall", {}, "did you mean 'MonitorInterval'"),
+        ("MY_OWN", {}, "give --script"),
+        ("node-address", {}, "each node has its address under 'nodes'"),
+        ("quorum", {"node": 4}, "it is the same on all"),
+        ("port", {"node": 0}, "has no such node"),
+        ("CTDB_SAMBA_SKIP_SHARE_CHECK", {}, "it must be "),
+        ("CTDB_MONITOR_LOAD", {}, "it is set for all and 05.system; choose with --script"),
+    ],
+)
+def test_a_value_without_a_clear_place_is_refused(name: str, where: dict[str, Any], said: str) -> None:
+    text = NODES + "services: {all: {CTDB_MONITOR_LOAD: 1}, 05.system: {CTDB_MONITOR_LOAD: 2}}\n"
+    with pytest.raises(ConfigError, match=said):
+        with_setting(text, "file", name, "7", **where)
