@@ -21,6 +21,8 @@ import click
 
 import ctdbpy
 from ctdbpy.cli.commands import Command
+from ctdbpy.cli.ctdbctl import ctdbctl, main
+from ctdbpy.cli.forked import run_forked
 from ctdbpy.cli.masking import mask_data, mask_text
 from ctdbpy.cli.session import Session
 from ctdbpy.config.configuration import load
@@ -175,18 +177,24 @@ class _Bundle:
 
     def _ask(self, question: str) -> Any:
         """Ask ctdbctl. Returns its JSON answer, or None with an entry in `absent` that says why."""
-        program = [sys.executable, "-P", "-m", "ctdbpy.cli", "--socket", self.socket, "--json"]
-        done = self._run([*program, *question.split()], question)
-        if done is None:
+        words = question.split()
+        _load_command(words)
+        try:
+            # A process for each question: one that hangs or crashes must not cost the whole bundle.
+            out, errors = run_forked(lambda: main(["--socket", self.socket, "--json", *words]), _LIMIT_S)
+        except OSError as error:
+            self.absent.append(f"{question}: {error.strerror or f'no answer in {_LIMIT_S:g} s'}")
             return None
         try:
-            return json.loads(done.stdout)
+            data = json.loads(out)
         except ValueError:
-            said = done.stderr.decode(errors="replace").strip().removeprefix("ctdbctl: ")
-            if _NEVER_RUN in said:
-                return {"said": said}
-            self.absent.append(f"{question}: {mask_text(said).strip()}")
-            return None
+            data = {"error": errors.decode(errors="replace")}
+        if "error" not in data:
+            return data
+        if _NEVER_RUN in data["error"]:
+            return {"said": data["error"]}
+        self.absent.append(f"{question}: {mask_text(data['error']).strip()}")
+        return None
 
     def _answer(self, file: str, question: str) -> bool:
         data = self._ask(question)
@@ -243,6 +251,14 @@ class _Bundle:
         entry = tarfile.TarInfo(f"{self.name}/{name}")
         entry.size, entry.mode, entry.mtime = len(data), 0o600, int(time.time())
         self.archive.addfile(entry, io.BytesIO(data))
+
+
+def _load_command(words: list[str]) -> None:
+    """Import the modules of a command, so that all later copies of this process have them."""
+    command: click.Command | None = ctdbctl
+    for word in words:
+        if isinstance(command, click.Group):
+            command = command.get_command(click.Context(command), word)
 
 
 def samba_logs(directory: Path) -> list[Path]:

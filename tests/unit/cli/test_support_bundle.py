@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
+import sys
 import tarfile
 from pathlib import Path
 
@@ -13,7 +15,7 @@ import pytest
 from ctdbpy.cli.masking import MASK, mask_data, mask_text
 from ctdbpy.cli.support_bundle import SAMBA_LOGS, samba_logs
 from tests.unit.cli.conftest import Run
-from tests.unit.daemon.conftest import Daemon
+from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
 SECRET = "hunter2-Geheim"
 
@@ -180,3 +182,18 @@ def test_log_show_names_the_journal_if_the_daemon_writes_to_standard_error(run: 
     (tmp_path / "nodes").write_text("127.0.0.1\n")
     said = run("log", "show", CTDB_BASE=str(tmp_path), CTDB_TEST_MODE="yes")
     assert (said.returncode, "journalctl -u ctdbpyd" in said.stderr) == (1, True)
+
+
+def test_a_question_that_hangs_or_crashes_does_not_cost_the_bundle(tmp_path: Path) -> None:
+    code = (
+        "import signal, sys\nfrom ctdbpy.cli import ctdbctl, support_bundle as bundle\n"
+        "bundle._LIMIT_S, bundle._SYSTEM = 0.5, ()\n"
+        "bundle.main = lambda words: signal.pause() if 'status' in words else 1 / 0\n"
+        "sys.exit(ctdbctl.main())"
+    )
+    environ = {**os.environ, "CTDB_BASE": str(tmp_path), "CTDB_TEST_MODE": "yes"}
+    argv = [sys.executable, "-c", code, "support-bundle", "-o", str(tmp_path / "b.tar.gz")]
+    subprocess.run(argv, env=environ, timeout=LIMIT_S, check=True)
+    absent = json.loads(_files(tmp_path / "b.tar.gz")["about.json"])["absent"]
+    assert "status: no answer in 0.5 s" in absent
+    assert any(line.startswith("config show: ") for line in absent)

@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Runs a program's main function in a copy of this process, which need not load Python and modules again."""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import sys
+import traceback
+from collections.abc import Callable
+from typing import NoReturn
+
+
+def run_forked(main: Callable[[], int], limit_s: float) -> tuple[bytes, bytes]:
+    """Return what `main` writes to standard output and error. This process must have only one thread.
+
+    Raises TimeoutError after it has killed a copy that ran for `limit_s`, and OSError.
+    """
+    sys.stdout.flush()
+    sys.stderr.flush()
+    # Files in memory: they work on a host whose disks are full.
+    with open(os.memfd_create("out"), "rb") as out, open(os.memfd_create("errors"), "rb") as errors:
+        pid = os.fork()
+        if pid == 0:
+            _be_the_copy(main, out.fileno(), errors.fileno())
+        try:
+            with open(os.pidfd_open(pid), "rb", buffering=0) as ended:
+                if not select.select([ended], [], [], limit_s)[0]:
+                    raise TimeoutError
+        finally:
+            os.kill(pid, signal.SIGKILL)
+            # Do not wait: a process that hangs in a file system does not end.
+            os.waitpid(pid, os.WNOHANG)
+        out.seek(0)
+        errors.seek(0)
+        return out.read(), errors.read()
+
+
+def _be_the_copy(main: Callable[[], int], out: int, errors: int) -> NoReturn:
+    code = 1
+    try:
+        os.dup2(out, 1)
+        os.dup2(errors, 2)
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+        sys.stdout = open(1, "w", encoding="utf-8", errors="replace")  # noqa: SIM115
+        code = main()
+        sys.stdout.flush()
+    except Exception:
+        traceback.print_exc()
+    finally:
+        # A usual exit would write the buffers of the parent's open files a second time.
+        os._exit(code)
