@@ -32,7 +32,7 @@ def settings_markdown() -> str:
         "# Settings and tunables",
         "",
         "A *setting* is read from `/etc/ctdb/ctdb.conf` when the daemon starts. A *tunable* is a number that",
-        "can be changed while the daemon runs (`ctdb setvar`). It starts with the value in a line",
+        "can be changed while the daemon runs (`ctdbctl tunable set`). It starts with the value in a line",
         "`NAME=NUMBER` of `/etc/ctdb/ctdb.tunables` or any `/etc/ctdb/tunables.d/*.tunables`. If",
         "`/etc/ctdbpy/cluster.yaml` exists, it is read instead of these files, with the same names: see",
         "[configuration](configuration.md).",
@@ -53,7 +53,7 @@ def settings_markdown() -> str:
         ]
     lines += ["", '## Tunables\n\nRead unit and meaning as one sentence: "15 s between monitor events".', ""]
     lines += _tunables_table(tuple(spec for spec in TUNABLES if not spec.obsolete))
-    lines += ["", "These exist only in this daemon. `ctdb listvars` does not show them:", ""]
+    lines += ["", "These exist only in this daemon. `ctdbctl tunable list` shows them, too:", ""]
     lines += _tunables_table(OWN_TUNABLES)
     obsolete = ", ".join(f"`{spec.name}`" for spec in TUNABLES if spec.obsolete)
     lines += [

@@ -393,7 +393,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         _BOOL,
         "true",
         "Whether the daemon adds public addresses to interfaces. If false, other software has to do it; "
-        "events and `ctdb ip` say on which node each address belongs.",
+        "events and `ctdbctl ip list` say on which node each address belongs.",
         read_boolean,
         own=True,
         shared=True,
