@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -74,7 +74,9 @@ class Callers:
         self._read_s = float("-inf")
         self._reading = asyncio.Lock()
 
-    async def identify(self, peer: str, metadata: Mapping[str, object]) -> Caller:
+    async def identify(
+        self, peer: str, metadata: Callable[[], Iterable[tuple[str, object]] | None]
+    ) -> Caller:
         """The caller behind a connection. Raises NoEntry, or ClientError if the grants cannot be read."""
         # Only a socket without a name is local. If gRPC spells peers in a new way, nobody gets in.
         if peer == "unix:":
@@ -82,7 +84,7 @@ class Callers:
         visitor = self.visitors.get(peer.removeprefix("unix-abstract:"))
         if visitor is None:
             raise NoEntry("cannot tell who calls: the connection has just ended")
-        scheme, _, token = str(metadata.get("authorization", "")).partition(" ")
+        scheme, _, token = str(dict(metadata() or ()).get("authorization", "")).partition(" ")
         if scheme.lower() == "bearer" and token:
             return await self.admit(mark_of(token.strip()), "token", visitor.address)
         if visitor.fault:

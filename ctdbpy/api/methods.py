@@ -6,16 +6,17 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 import grpc
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from ctdbpy.api.callers import Caller, Callers, need
 from ctdbpy.api.changes.streams import Streams
 from ctdbpy.api.once import Once
-from ctdbpy.api.operations import Operations
+from ctdbpy.api.operations import Operations, question_of
 from ctdbpy.api.problems import fail
 from ctdbpy.api.traverse import traverse
 from ctdbpy.client.commands.answers import Answer
@@ -38,9 +39,21 @@ audit = logging.getLogger("ctdbpy.api.audit")
 
 _SHOWN_MAX: Final = 200
 _REASON_MAX: Final = 500
+#: A longer request is not remembered.
+_KEPT_BYTES_MAX: Final = 4096
 
 
 Handler = Callable[[Any, Any], Awaitable[bytes]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Answered:
+    """A method's last question. While its answer is shared, the same request gets the same bytes at once."""
+
+    request: bytes
+    question: object
+    answer: Answer
+    packed: bytes
 
 
 class Methods:
@@ -52,16 +65,14 @@ class Methods:
         self._callers = callers
         self._once = Once(orders)
         self._changes = Streams(socket)
-        #: By command, its last answer and that as a message: callers who ask at the same time share both.
-        self._packed: dict[Command, tuple[Answer, bytes]] = {}
+        self._last: dict[Command, _Answered] = {}
 
     def handlers(self) -> list[grpc.GenericRpcHandler]:
         """The handlers of all services."""
         services: dict[str, dict[str, grpc.RpcMethodHandler[Any, Any]]] = {
             service: {
                 method_name(command): grpc.unary_unary_rpc_method_handler(
-                    self._method(service, command, role),
-                    request_deserializer=request_class(command).FromString,
+                    self._method(service, command, role)
                 )
                 for command, role in commands.items()
             }
@@ -83,15 +94,23 @@ class Methods:
 
     def _method(self, service: str, command: Command, role: Role) -> Handler:
         what = f"{service}.{method_name(command)}"
+        kind = request_class(command)
 
-        async def answer(request: Message, context: Any) -> bytes:
+        async def answer(packed: bytes, context: Any) -> bytes:
             try:
                 caller = await self._caller(context, role, what)
+                last = self._last.get(command)
+                if last and last.request == packed and self._operations.shares(last.question, last.answer):
+                    return last.packed
+                request = _unpack(kind, packed)
                 facts = facts_of(command, request)
                 _keep_out(facts)
                 if is_change(command):
                     return await self._change(caller, what, command, facts, request)
-                return self._pack(command, await self._operations.run(command, **facts))
+                found = await self._operations.run(command, **facts)
+                if role is not Role.VIEW:
+                    return message_of(found).SerializeToString()
+                return self._pack(command, packed, question_of(command, (), facts), found)
             except Exception as error:
                 if not isinstance(error, CtdbpyError | ValueError):
                     log.exception("%s has failed", what)
@@ -101,12 +120,12 @@ class Methods:
         return answer
 
     async def _caller(self, context: Any, role: Role, what: str) -> Caller:
-        caller = await self._callers.identify(context.peer(), dict(context.invocation_metadata() or ()))
+        caller = await self._callers.identify(context.peer(), context.invocation_metadata)
         if caller.role < role:
             audit.info(
                 "%s (%s) at %s: %s: refused", caller.name, caller.role.name.lower(), caller.address, what
             )
-        need(caller, role, what)
+            need(caller, role, what)
         return caller
 
     async def _change(
@@ -128,11 +147,13 @@ class Methods:
         content = what.encode() + request.SerializeToString(deterministic=True)
         return await self._once.act(caller.name, request_id, content, act)
 
-    def _pack(self, command: Command, answer: Answer) -> bytes:
-        known = self._packed.get(command)
-        if known is None or known[0] is not answer:
-            known = self._packed[command] = answer, message_of(answer).SerializeToString()
-        return known[1]
+    def _pack(self, command: Command, request: bytes, question: object, answer: Answer) -> bytes:
+        last = self._last.get(command)
+        if last is None or last.answer is not answer:
+            last = _Answered(request, question, answer, message_of(answer).SerializeToString())
+            if len(request) <= _KEPT_BYTES_MAX:
+                self._last[command] = last
+        return last.packed
 
     # -- streams --------------------------------------------------------------------------------------
 
@@ -178,6 +199,13 @@ def _stream(method: Any, request: str) -> grpc.RpcMethodHandler[Any, Any]:
     return grpc.unary_stream_rpc_method_handler(
         method, request_deserializer=message_class(request).FromString
     )
+
+
+def _unpack(kind: type[Message], packed: bytes) -> Message:
+    try:
+        return kind.FromString(packed)
+    except DecodeError:
+        raise ValueError(f"cannot read the request: it is no {kind.DESCRIPTOR.name}") from None
 
 
 def _keep_out(facts: Mapping[str, Any]) -> None:

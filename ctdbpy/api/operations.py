@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
@@ -67,6 +67,7 @@ class _Shared:
     asked_s: float
     position: str
     calls: int = 0
+    kept: Answer | None = None
 
 
 class Operations:
@@ -117,7 +118,7 @@ class Operations:
         if ROLES.get(command, Role.VIEW) is not Role.VIEW:
             return await self._change(lambda: self._call(command, silent, *args, **kwargs))
         loop = asyncio.get_running_loop()
-        key = (command, args, tuple(sorted(kwargs.items())))
+        key = question_of(command, args, kwargs)
         shared = self._answers.get(key)
         if shared is None:
             if len(self._answers) >= _WAITING_MAX:
@@ -129,6 +130,14 @@ class Operations:
             future.add_done_callback(lambda _done: self._keep(key, shared))
         shared.calls += 1
         return cast(R, await asyncio.shield(shared.answer))
+
+    def shares(self, question: object, answer: Answer) -> bool:
+        """True if `run` would still give this answer to this question. That then counts as a call."""
+        shared = self._answers.get(question)
+        if shared is None or shared.kept is not answer:
+            return False
+        shared.calls += 1
+        return True
 
     async def call(
         self,
@@ -175,11 +184,11 @@ class Operations:
         if shared.answer.cancelled() or shared.answer.exception() is not None:
             self._forget(key, shared)
         else:
-            shared.calls = 0
+            shared.calls, shared.kept = 0, shared.answer.result()
             asyncio.get_running_loop().call_later(FRESH_S, self._expire, key, shared)
 
     def _expire(self, key: object, shared: _Shared) -> None:
-        answer = shared.answer.result()
+        answer = shared.kept
         if (
             shared.calls >= POPULAR_CALLS
             and isinstance(answer, ClusterStatus)
@@ -215,6 +224,11 @@ class Operations:
         if self._history is None:
             raise ClientError("cannot read events: the operations have not begun")
         return self._history
+
+
+def question_of(command: object, args: tuple[object, ...], facts: Mapping[str, object]) -> object:
+    """A value that is equal for all callers who may share an answer."""
+    return command, args, tuple(sorted(facts.items()))
 
 
 def fail_loudly(task: asyncio.Task[None]) -> None:

@@ -63,6 +63,8 @@ _OPTIONS: Final = (
     ("grpc.keepalive_timeout_ms", 10_000),
     ("grpc.max_concurrent_streams", 200),
     ("grpc.max_receive_message_length", 16 << 20),
+    # No service of ours shows these counters, which each call would update.
+    ("grpc.enable_channelz", 0),
 )
 
 

@@ -310,6 +310,20 @@ def test_whatever_a_request_has_the_error_is_clear(api: Api, choice: int) -> Non
     assert told == {}
 
 
+def test_a_ready_answer_is_only_for_the_same_request_and_ends_with_an_order(api: Api) -> None:
+    with Client(api.unix) as client:
+        for order, is_disabled in ((client.nodes.disable, True), (client.nodes.enable, False)):
+            order(node=0)
+            for _ in range(3):
+                assert ("DISABLED" in client.nodes.list().nodes[0].state) == is_disabled
+    with grpc.insecure_channel(api.unix) as channel:
+        ask = channel.unary_unary(PATHS[nodes.list_])
+        assert ask(b"", timeout=LIMIT_S)
+        with pytest.raises(grpc.RpcError, match="cannot read the request") as refused:
+            ask(b"\xff", timeout=LIMIT_S)
+        assert refused.value.code() is grpc.StatusCode.INVALID_ARGUMENT
+
+
 def test_errors_say_what_to_do(api: Api) -> None:
     with Client(api.unix) as client, pytest.raises(ApiError) as refused:
         client.nodes.drain(node=7)
