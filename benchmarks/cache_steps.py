@@ -17,7 +17,7 @@ LARGE_BYTES = 64 << 20
 
 
 def prepare(top: Path) -> None:
-    """Make the files at the main site. Each step has its own, so that it finds nothing cached."""
+    """Make the files at the main site. Each step has its own, so it finds only what was read ahead."""
     for tree, boxes in (("large", 50), ("small", 10), ("listed", 1), ("heard", 5)):
         for box in range(boxes):
             for folder, messages in (("INBOX", 5), ("Old", 1), ("Work", 0), ("Urgent", 0), ("tmp", 0)):

@@ -61,11 +61,21 @@ class Listings {
 
     bool is_fresh(const Node &node) { return node.directory && core_.trusts(node.directory->check); }
 
-    // Reads an unknown directory in the background, unless it is large.
+    // Reads an unknown directory in the background, unless it is large. If only a few others lie beside it, they
+    // follow: a program that uses one folder of a mailbox or a spool soon uses the next.
     void list_later(const NodePtr &node, const User &who) {
         if (node->directory || node->attr.size > AHEAD_BYTES_MAX || node->ahead_s) return;
         node->ahead_s = now_s();
-        ask_ahead(node, who, 0);
+        if (core_.readers.waiting() > AHEAD_WAITING_MAX) return;
+        core_.readers.add([this, node, who] {
+            if (list(node, who, Patience::UNLESS_CUT)) return;
+            std::lock_guard lock(core_.mutex);
+            NodePtr parent = node->parent.lock();
+            if (!parent || !parent->directory || parent->directory->entries.size() > BESIDE_MAX) return;
+            std::vector<NodePtr> next;
+            collect(*parent, Directory::FIRST_PLACE, BESIDE_MAX, 0, next);
+            for (const NodePtr &each : next) ask_ahead(each, who, 0);
+        });
     }
 
     // Makes the listing, if there is one, show this node under the name. Without a node the name is removed.
@@ -86,7 +96,7 @@ class Listings {
     }
 
   private:
-    static constexpr size_t MANY = 2000, KEPT_MAX = 20'000, AHEAD = 256, AHEAD_WAITING_MAX = 2000;
+    static constexpr size_t MANY = 2000, KEPT_MAX = 20'000, AHEAD = 256, AHEAD_WAITING_MAX = 2000, BESIDE_MAX = 16;
     static constexpr uint64_t AHEAD_BYTES_MAX = 256 << 10;  // some thousand names
 
     // Asks the server, and releases the lock meanwhile. A large directory is read again only if its times have changed.

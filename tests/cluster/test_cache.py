@@ -184,6 +184,19 @@ def test_a_distant_tree_is_walked_in_a_few_round_trips_and_then_without_any(stag
     assert second_s < 1
 
 
+def test_a_few_directories_beside_a_used_one_are_read_ahead(stage: Stage) -> None:
+    for name in ("cur", "new", "tmp"):
+        (stage.share / "maildir" / name).mkdir(parents=True)
+    with stage.mounted(source=f"{stage.source}/maildir", cache="/tmp/maildir-cache"):
+        # After a few misses, a lookup waits for the whole top directory.
+        stage.sh("for name in 1 2 3 4; do test ! -e $name; done")
+        before = stage.status()["calls"]
+        stage.sh("test ! -e new/letter")
+        wait_until(
+            "a lookup, three listings", lambda: stage.status()["calls"] >= before + 4, timeout_s=LIMIT_S
+        )
+
+
 def _files(stage: Stage, directory: str, count: int, size: int) -> list[str]:
     """Make files of random bytes at the main site."""
     (stage.share / directory).mkdir()
