@@ -98,6 +98,7 @@ def _mount(given: argparse.Namespace) -> int:
         max_age_s=given.max_age,
         fails_when_cut=given.when_cut == "fail",
         writes_back=given.write_back,
+        sends_copies=not given.no_packet_copies,
         api_hosts=tuple(given.api),
         api_path=given.api_path or path,
         credentials=given.credentials and os.path.abspath(given.credentials),
@@ -265,6 +266,11 @@ def _add_mount(mount: argparse.ArgumentParser) -> None:
         default=30.0,
         metavar="SECONDS",
         help="how old an answer may be before the main site is asked again (default: %(default)g)",
+    )
+    mount.add_argument(
+        "--no-packet-copies",
+        action="store_true",
+        help="never send the packets of small writes twice; saves traffic on a line with losses",
     )
     mount.add_argument(
         "--when-cut",

@@ -20,7 +20,7 @@ struct Settings {
     double keep_free_percent = 10;
     double max_age_s = 30;
     double cut_after_s = 5;
-    bool fails_when_cut = false, writes_back = false, has_news = false;
+    bool fails_when_cut = false, writes_back = false, has_news = false, sends_copies = true;
 };
 
 struct Counters {
@@ -288,7 +288,7 @@ struct Core {
     static std::unique_ptr<Source> connect(const Settings &given) {
         if (given.host.empty()) return std::make_unique<Local>(given.path);
         return std::make_unique<Nfs>(given.host, given.port, given.mount_port, given.path, given.cut_after_s,
-                                     given.fails_when_cut);
+                                     given.fails_when_cut, given.sends_copies);
     }
 
     // What is cached of the file stays valid for a version that this computer has made.

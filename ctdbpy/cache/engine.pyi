@@ -16,6 +16,7 @@ class Mount:
         fails_when_cut: bool,
         writes_back: bool,
         has_news: bool,
+        sends_copies: bool,
     ) -> None:
         """Ask for the export, and open the cache in `directory`. Raises ServiceError."""
 

@@ -22,7 +22,7 @@ cdef extern from "mount.hpp" namespace "ctdbpy_cache" nogil:
         uint16_t port, mount_port
         uint64_t limit
         double keep_free_percent, max_age_s, cut_after_s
-        cbool fails_when_cut, writes_back, has_news
+        cbool fails_when_cut, writes_back, has_news, sends_copies
 
     cdef cppclass Item:
         string name
@@ -64,7 +64,7 @@ cdef class Mount:
     cdef CppMount *_mount
 
     def __cinit__(self, *, host, path, directory, port, mount_port, limit_bytes, keep_free_percent, max_age_s,
-                  fails_when_cut, writes_back, has_news):
+                  fails_when_cut, writes_back, has_news, sends_copies):
         cdef Settings settings
         settings.host = host.encode()
         settings.path = os.fsencode(path)
@@ -77,6 +77,7 @@ cdef class Mount:
         settings.fails_when_cut = fails_when_cut
         settings.writes_back = writes_back
         settings.has_news = has_news
+        settings.sends_copies = sends_copies
         try:
             with nogil:
                 self._mount = new CppMount(settings)

@@ -27,7 +27,9 @@ class Local : public Source {
     }
 
     Handle root() override { return root_; }
-    Figures figures() override { return {{"calls", double(calls_)}, {"asked_again", 0}, {"repeated_calls", 0}}; }
+    Figures figures() override {
+        return {{"calls", double(calls_)}, {"asked_again", 0}, {"copied_bytes", 0}, {"repeated_calls", 0}};
+    }
 
     void forget(const Handle &handle) override {
         std::lock_guard lock(mutex_);

@@ -30,6 +30,7 @@ _METRICS: Final = {
     "read_bytes": ("read_bytes_total", "Read by programs, apart from what the kernel had in memory"),
     "fetched_bytes": ("fetched_bytes_total", "Fetched from the main site"),
     "written_bytes": ("written_bytes_total", "Sent to the main site"),
+    "copied_bytes": ("copied_bytes_total", "Sent a second time in advance, because the line loses packets"),
     "calls": ("calls_total", "Calls to the main site"),
     "repeated_calls": ("repeated_calls_total", "Calls sent again after a connection broke"),
     "stale_answers": ("stale_answers_total", "Outdated answers given during cuts"),

@@ -21,8 +21,8 @@ class Nfs : public Source {
     static size_t stripe_of(size_t length) { return std::max<size_t>(4096, (length / STRIPES + 4095) & ~4095ul); }
 
     Nfs(const std::string &host, uint16_t port, uint16_t mount_port, const std::string &path, double cut_after_s,
-        bool fails_when_cut)
-        : transport_(host, port, QUICK_LINKS, 8, cut_after_s),
+        bool fails_when_cut, bool sends_copies)
+        : transport_(host, port, QUICK_LINKS, 8, cut_after_s, sends_copies),
           mount_([=] { return mount(host, mount_port, path, cut_after_s); }),
           fails_when_cut_(fails_when_cut) {}
 
@@ -33,6 +33,7 @@ class Nfs : public Source {
     Figures figures() override {
         return {{"calls", double(transport_.calls())},
                 {"asked_again", double(transport_.asked_again())},
+                {"copied_bytes", double(transport_.copied_bytes())},
                 {"repeated_calls", double(transport_.repeated())}};
     }
 

@@ -10,7 +10,6 @@
 
 #include <netdb.h>
 #include <netinet/in.h>
-#include <linux/tcp.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
@@ -31,14 +30,18 @@
 #include <vector>
 
 #include "call.hpp"
+#include "copies.hpp"
+#include "tcp.hpp"
 
 namespace ctdbpy_cache {
 
 class Transport {
   public:
-    // Without any answer for `cut_after_s`, the line counts as cut.
-    Transport(const std::string &host, uint16_t port, size_t quick_links, size_t long_links, double cut_after_s)
-        : cut_after_s_(cut_after_s), quick_links_(quick_links), links_(quick_links + long_links) {
+    // Without any answer for `cut_after_s`, the line counts as cut. `sends_copies`: see `Copies`.
+    Transport(const std::string &host, uint16_t port, size_t quick_links, size_t long_links, double cut_after_s,
+              bool sends_copies = false)
+        : cut_after_s_(cut_after_s), quick_links_(quick_links), sends_copies_(sends_copies),
+          links_(quick_links + long_links), copies_(port) {
         addrinfo hints{}, *found = nullptr;
         hints.ai_socktype = SOCK_STREAM;
         int error = getaddrinfo(host.c_str(), std::to_string(port).c_str(), &hints, &found);
@@ -92,6 +95,7 @@ class Transport {
             return call;
         }
         if (kind == Kind::CHANGE && quick_links_ > 1 && usual_s_ > FAR_S) call->chase_s = call->began_s + usual_s_ / 10;
+        if (call->chase_s && sends_copies_ && has_only_questions()) begin_copies();
         enqueue(call);
         calls_++;
         return call;
@@ -101,6 +105,7 @@ class Transport {
     // program was killed.
     int finish(const CallPtr &call, bool gives_up_when_cut) {
         std::unique_lock lock(mutex_);
+        if (call->chase_s) send_copies();  // only now, so that copies do not delay the other stripes of a write
         while (!call->is_done) {
             if (call->second && call->second->is_done) {
                 std::swap(call->reply, call->second->reply);
@@ -155,6 +160,7 @@ class Transport {
     uint64_t calls() const { return calls_; }
     uint64_t repeated() const { return repeated_; }
     uint64_t asked_again() const { return asked_again_; }
+    uint64_t copied_bytes() const { return copies_.bytes(); }
 
   private:
     static constexpr uint32_t WAKE = ~0u;
@@ -174,6 +180,7 @@ class Transport {
         std::map<uint32_t, CallPtr> waiting;
         double heard_s = 0, since_s = 0, retry_s = 0, pause_s = 0;
         uint64_t acknowledged = 0;
+        uint32_t losses = 0;
         CallPtr probe;
         // Of the reply that arrives now.
         char mark[4];
@@ -219,6 +226,36 @@ class Transport {
             if (is_needed) send_empty_call(link)->is_abandoned = true;
         }
         due.chase_s = 0;
+        send_copies();  // of these calls, and of packets that had to wait for the network device
+    }
+
+    static bool awaits_more_than_questions(const Link &link) {
+        return std::ranges::any_of(link.waiting, [](const auto &each) {
+            return each.second->kind != Kind::QUESTION && !each.second->is_abandoned;
+        });
+    }
+
+    bool has_only_questions() const { return std::ranges::none_of(links_, awaits_more_than_questions); }
+
+    void note_losses(Link &link) {
+        if (link.state != OPEN) return;
+        uint32_t losses = losses_of(info_of(link.fd));
+        if (std::exchange(link.losses, losses) != losses) copies_.note_loss();
+    }
+
+    void begin_copies() {
+        for (Link &link : links_) note_losses(link);
+        copies_.begin();
+    }
+
+    // Only for open connections: a packet of a closed one could complete an old write after a newer one.
+    void send_copies() {
+        if (!copies_.are_wanted()) return;
+        std::set<uint16_t> ports;
+        for (size_t i = 0; i < quick_links_; i++)
+            if (links_[i].state == OPEN && awaits_more_than_questions(links_[i]))
+                ports.insert(local_port_of(links_[i].fd));
+        copies_.send(ports);
     }
 
     // Gives the call to the open connection with the least to do. The first ones are preferred: TCP sends faster on a
@@ -244,13 +281,6 @@ class Transport {
         if (must_open || pending_++ == 0) wake();
     }
 
-    static tcp_info info_of(const Link &link) {
-        tcp_info info{};
-        socklen_t length = sizeof info;
-        getsockopt(link.fd, IPPROTO_TCP, TCP_INFO, &info, &length);
-        return info;
-    }
-
     // A lost packet shrinks TCP's window, and small calls never make it grow again. Then a stripe of a write would take
     // two round trips. So an idle connection with such a window is replaced, one at a time.
     void renew_narrow_link(double now) {
@@ -258,7 +288,8 @@ class Transport {
         for (size_t i = 0; quick_links_ > 1 && i < quick_links_ && now > renew_s_; i++) {
             Link &link = links_[i];
             bool is_idle = link.state == OPEN && link.outgoing.empty() && link.waiting.empty();
-            if (!is_idle || info_of(link).tcpi_snd_cwnd >= PACKETS_MIN) continue;
+            if (!is_idle || info_of(link.fd).tcpi_snd_cwnd >= PACKETS_MIN) continue;
+            note_losses(link);
             fail(link);
             open(link);
             renew_s_ = now + usual_s_;
@@ -268,7 +299,7 @@ class Transport {
     void add(Link &link, const CallPtr &call) {
         if (link.outgoing.empty() && link.waiting.empty()) {
             link.since_s = now_s();
-            link.acknowledged = info_of(link).tcpi_bytes_acked;  // only later bytes are a sign of life
+            link.acknowledged = info_of(link.fd).tcpi_bytes_acked;  // only later bytes are a sign of life
         }
         link.outgoing.push_back(call);
         if (link.state == OPEN) send_some(link);
@@ -292,11 +323,14 @@ class Transport {
         epoll_event events[32];
         while (true) {
             int wait_ms;
+            std::unique_ptr<Tap> unused;
             {
                 std::lock_guard lock(mutex_);
                 if (is_stopping_) return;
                 wait_ms = look_after_links();
+                unused = copies_.take_unused_tap();
             }
+            unused = nullptr;
             int count = epoll_wait(epoll_, events, 32, wait_ms);
             for (int i = 0; i < count; i++) {
                 if (events[i].data.u32 == WAKE) {
@@ -322,7 +356,7 @@ class Transport {
             if (link.state == CLOSED && (has_work || link.is_wanted || is_cut_) && now >= link.retry_s) open(link);
             if (link.state == CONNECTING && now - link.heard_s > CONNECT_LIMIT_S) fail(link);
             if (link.state != OPEN || !has_work) continue;
-            if (tcp_info info = info_of(link); info.tcpi_bytes_acked != link.acknowledged) {
+            if (tcp_info info = info_of(link.fd); info.tcpi_bytes_acked != link.acknowledged) {
                 link.acknowledged = info.tcpi_bytes_acked;
                 link.heard_s = now;
                 // The kernel of a paused server acknowledges calls, too. So only a long request under way counts.
@@ -358,25 +392,7 @@ class Transport {
         link.is_wanted = false;
         link.fd = socket(address.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
         if (link.fd < 0) return fail(link);
-        auto set = [&link](int level, int option, int value) {
-            setsockopt(link.fd, level, option, &value, sizeof value);
-        };
-        set(IPPROTO_TCP, TCP_NODELAY, 1);
-        // The kernel must not go on sending after a close: an old write could arrive after a newer one.
-        linger at_once{1, 0};
-        setsockopt(link.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
-        // An address that has moved to another node answers these with a reset.
-        set(SOL_SOCKET, SO_KEEPALIVE, 1);
-        set(IPPROTO_TCP, TCP_KEEPIDLE, 2);
-        set(IPPROTO_TCP, TCP_KEEPINTVL, 1);
-        set(IPPROTO_TCP, TCP_KEEPCNT, 8);
-        // A lost packet shows after a round trip and this time, not after 200 ms more. Older kernels refuse.
-        static constexpr int RTO_MIN_US = 45;
-        set(IPPROTO_TCP, RTO_MIN_US, 60'000);
-        // BBR does not take each lost packet for a full line, but it spreads even a few packets over a third of a round
-        // trip. Kernels without the one or the other keep their default.
-        bool is_quick = size_t(&link - links_.data()) < quick_links_;
-        setsockopt(link.fd, IPPROTO_TCP, TCP_CONGESTION, is_quick ? "cubic" : "bbr", is_quick ? 5 : 3);
+        set_tcp_options(link.fd, size_t(&link - links_.data()) < quick_links_);
         take_reserved_port(link.fd, address.ss_family);
         socklen_t length = address.ss_family == AF_INET6 ? sizeof(sockaddr_in6) : sizeof(sockaddr_in);
         link.heard_s = now_s();
@@ -444,7 +460,7 @@ class Transport {
             if (error) return fail(link);
             if (!(events & EPOLLOUT)) return;
             link.state = OPEN;
-            link.acknowledged = 0;
+            link.acknowledged = link.losses = 0;
             link.heard_s = link.since_s = now_s();
             send_some(link);
             return;
@@ -535,6 +551,8 @@ class Transport {
         call->is_done = true;
         if (call->kind == Kind::QUESTION && call->weight < 4096)
             usual_s_ += 0.1 * (std::min(now_s() - call->began_s, 2 * usual_s_ + 0.01) - usual_s_);
+        if (call->kind == Kind::CHANGE && call->weight >= 4096 && usual_s_ > FAR_S)
+            copies_.note_write((now_s() - call->began_s) / std::max(FAR_S, info_of(link.fd).tcpi_min_rtt * 1e-6));
         if (is_denied) {
             call->error = EACCES;
         } else {
@@ -551,8 +569,10 @@ class Transport {
 
     const double cut_after_s_;
     const size_t quick_links_;
+    const bool sends_copies_;
     std::vector<sockaddr_storage> addresses_;
     std::vector<Link> links_;
+    Copies copies_;
     std::mutex mutex_;
     size_t address_ = 0, pending_ = 0;
     int epoll_ = -1, wake_ = -1, port_ = 0;

@@ -53,6 +53,7 @@ class Order:
     max_age_s: float
     fails_when_cut: bool
     writes_back: bool
+    sends_copies: bool
     api_hosts: tuple[str, ...]
     api_path: str
     credentials: str | None
@@ -122,6 +123,7 @@ class _Service:
             max_age_s=order.max_age_s,
             fails_when_cut=order.fails_when_cut,
             writes_back=order.writes_back,
+            sends_copies=order.sends_copies,
             has_news=bool(order.api_hosts),
         )
         self._trees = Trees(self.mount, order.directory)
