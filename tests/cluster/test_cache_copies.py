@@ -48,7 +48,7 @@ def _write(stage: Stage, name: str) -> float:
     before = stage.status()["copied_bytes"]
     stage.run(WRITE, name, str(SIZE))
     assert (stage.share / name).read_bytes() == Random(name).randbytes(SIZE)
-    return stage.status()["copied_bytes"] - before
+    return float(stage.status()["copied_bytes"] - before)
 
 
 def _duplicates(stage: Stage) -> int:

@@ -317,7 +317,7 @@ def test_a_ready_answer_is_only_for_the_same_request_and_ends_with_an_order(api:
             for _ in range(3):
                 assert ("DISABLED" in client.nodes.list().nodes[0].state) == is_disabled
     with grpc.insecure_channel(api.unix) as channel:
-        ask = channel.unary_unary(PATHS[nodes.list_])
+        ask: Any = channel.unary_unary(PATHS[nodes.list_])
         assert ask(b"", timeout=LIMIT_S)
         with pytest.raises(grpc.RpcError, match="cannot read the request") as refused:
             ask(b"\xff", timeout=LIMIT_S)
