@@ -15,6 +15,13 @@ Messages read `cannot <verb> <what>: <reason>`, with values quoted.
 
 from __future__ import annotations
 
+from typing import Final
+
+#: An error text has one of these if a node's own disk takes no more data. Between nodes an error is only a
+#: text, so this is how the leader knows that another try would fail as well.
+NO_SPACE: Final = "no space left on"
+READ_ONLY: Final = "is mounted read-only"
+
 
 class CtdbpyError(Exception):
     """Base of every error that ctdbpy raises on purpose."""

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from ctdbpy.sim.cluster import Cluster
 
 #: The ways in which a node can be bad, each with a method below.
-KINDS: Final = ("flaps", "loses_packets", "pauses", "dies", "full_disk", "hung_disk")
+KINDS: Final = ("flaps", "loses_packets", "pauses", "dies", "full_disk", "disk_fills", "hung_disk")
 #: How long the node is away in each round, and how long it is back.
 OUT_S: Final = (0.3, 1.5)
 THERE_S: Final = (0.5, 4.0)
@@ -78,6 +78,10 @@ class BadNode:
     def _full_disk(self) -> float:
         self.node.crash()
         self._boot()
+        self.node.workers.fill_disk()
+        return FOREVER_S
+
+    def _disk_fills(self) -> float:
         self.node.workers.fill_disk()
         return FOREVER_S
 

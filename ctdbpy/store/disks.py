@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from ctdbpy.errors import StoreError
+from ctdbpy.errors import NO_SPACE, READ_ONLY, StoreError
 
 #: During a transaction, the whole database may need its space a second time.
 _COPIES: Final = 2
@@ -25,9 +25,9 @@ def explained(error: Exception, path: str) -> str:
     except OSError as reason:
         return f"cannot check the disk of {folder} ({reason.strerror}) after this error: {error}"
     if found.f_flag & os.ST_RDONLY:
-        return f"{folder} is mounted read-only"
+        return f"{folder} {READ_ONLY}"
     free = found.f_bfree * found.f_frsize
-    text = f"no space left on {folder} ({free / _MIB:.1f} MiB free)"
+    text = f"{NO_SPACE} {folder} ({free / _MIB:.1f} MiB free)"
     if free < _MIB:
         return text
     return f"{text}: {error}" if free < _COPIES * size else str(error)
@@ -49,4 +49,4 @@ def need_room(path: str, size: int) -> None:
     free = found.f_bfree * found.f_frsize
     if free < size - has:
         sizes = f"{free / _MIB:.1f} MiB free, {(size - has) / _MIB:.1f} MiB needed"
-        raise StoreError(f"cannot make {path!r}: no space left on {folder} ({sizes})")
+        raise StoreError(f"cannot make {path!r}: {NO_SPACE} {folder} ({sizes})")

@@ -363,6 +363,11 @@ def nobody_waits(patch: pytest.MonkeyPatch) -> None:
 
 def who_spoils_a_recovery_is_asked_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Returns, "spoilt", lambda _self, _pnn, _why: False)
+    a_member_with_a_full_disk_is_asked_again(patch)
+
+
+def a_member_with_a_full_disk_is_asked_again(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Returns, "cannot_store", lambda _self, _pnn, _why: False)
 
 
 def refused_for_ever(patch: pytest.MonkeyPatch) -> None:

@@ -99,6 +99,12 @@ TABLE: tuple[Mutant, ...] = (
         ("OthersGoOn",),
         bad="full_disk",
     ),
+    Mutant(
+        "a member with a full disk is asked again",
+        mistakes.a_member_with_a_full_disk_is_asked_again,
+        ("OthersGoOn",),
+        bad="disk_fills",
+    ),
     Mutant("a merge keeps the first copy", mistakes.merge_keeps_the_first, ("NoLostWrites",)),
     Mutant(
         "a push says stored, and stores nothing", mistakes.push_stores_nothing, ("NoLostWrites", "OneDmaster")

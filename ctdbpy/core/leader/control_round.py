@@ -12,7 +12,7 @@ from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.requests import Reply
 from ctdbpy.core.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, Routing
 from ctdbpy.core.state import State
-from ctdbpy.errors import ProtocolError
+from ctdbpy.errors import NO_SPACE, READ_ONLY, ProtocolError
 from ctdbpy.wire.codecs import Codec
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import srvid_of_recovery
@@ -44,6 +44,8 @@ class Failed(Exception):
         self.is_own_fault = is_own_fault
         #: All nodes at which the step failed.
         self.nodes = {pnn}
+        #: The disk of that node takes no more data.
+        self.is_disk = any(words in text.lower() for words in (NO_SPACE, READ_ONLY))
 
 
 class ControlRound:

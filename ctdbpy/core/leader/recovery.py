@@ -139,7 +139,9 @@ class Recovery:
         return True
 
     def _find_fault(self, pnn: int, failure: Failed) -> None:
-        """Have a joining node wait before it may try again. Give ban credits to a node that was a member."""
+        """Have a node wait if it was joining, or if its disk is full. Give ban credits to any other one."""
+        if failure.is_disk and self._returns.cannot_store(pnn, str(failure)):
+            return
         if not (failure.is_own_fault and self._returns.spoilt(pnn, str(failure))):
             credits = self._bans.many if failure.is_late else 1
             self._bans.blame(pnn, credits, f"a recovery failed: {failure}")

@@ -3,7 +3,7 @@
 
 Each departure and return costs all other nodes two recoveries, and moves addresses twice. So only the first
 return is immediate. Before each later one, the node's link has to stay up for some time. The same holds for a
-node that makes the recovery fail in which it joins, for example because its disk is full. A waiting node is
+node that makes the recovery fail in which it joins, and for a member whose disk is full. A waiting node is
 banned: it has no addresses, but still counts as a witness for the quorum.
 """
 
@@ -21,7 +21,7 @@ from ctdbpy.core.procedures import Runner
 from ctdbpy.core.requests import refuse
 from ctdbpy.core.routing import TIMED_OUT
 from ctdbpy.core.state import State
-from ctdbpy.wire.constants import INVALID_GENERATION
+from ctdbpy.wire.constants import INVALID_GENERATION, Capability
 
 #: The wait before the second return. It doubles with each further one, up to RecoveryBanPeriod.
 FIRST_WAIT_S: Final = 5.0
@@ -43,6 +43,7 @@ SAME_BREAK_S: Final = 1.0
 
 _BREAKS_MAX: Final = 1000
 _LINK: Final = "check its cable, switch port and duplex setting, and whether its processor is overloaded"
+_SPOILT: Final = "it could not take part in a recovery"
 _ENDED: Final = "its log says why"
 
 
@@ -111,8 +112,7 @@ class Returns:
         now_s = self._state.now_s
         past.trouble = ""
         if past.joined_s is not None:
-            if now_s - past.joined_s >= max(CALM_S, self._wait_s(past)):
-                past.times = 0
+            self._forget_if_calm(past)
             # A node that suspends itself often loses its link a moment later: that is one failure.
             past.times += now_s - past.counted_s >= SAME_BREAK_S
             past.joined_s, past.counted_s = None, now_s
@@ -139,12 +139,33 @@ class Returns:
         state = self._state
         if pnn == state.pnn or self._is_member(pnn) or not state.tunables.enable_bans:
             return False
+        self._leave_out(pnn, why)
+        return True
+
+    def cannot_store(self, pnn: int, why: str) -> bool:
+        """A recovery failed at a node's disk, and so would the next: leave it out, even if it is the leader.
+
+        Returns False if the other nodes could not serve without it.
+        """
+        state = self._state
+        rest = [each for each in state.main_active() if each != pnn]
+        has_leader = any(state.nodes[each].capabilities & Capability.RECMASTER for each in rest)
+        if not (state.tunables.enable_bans and has_leader and self._is_enough(rest)):
+            return False
+        if pnn == state.pnn:
+            self._bans.order(pnn, round(FIRST_WAIT_S), f"{_SPOILT}: {why}")
+        else:
+            self._leave_out(pnn, why)
+        return True
+
+    def _leave_out(self, pnn: int, why: str) -> None:
         past = self._past.setdefault(pnn, _Past())
+        self._forget_if_calm(past)
+        past.joined_s = None
         past.times = max(past.times, 1) + 1
         past.trouble = why
-        past.is_out = pnn in state.membership.taken_in
+        past.is_out = pnn in self._state.membership.taken_in
         self._begin_wait(past)
-        return True
 
     def settle(self) -> None:
         """Note which nodes take part now, and end waits of nodes that a majority needs."""
@@ -255,6 +276,10 @@ class Returns:
         past.calm_since_s = self._state.now_s
         past.is_told = past.is_over = False
 
+    def _forget_if_calm(self, past: _Past) -> None:
+        if past.joined_s is not None and self._state.now_s - past.joined_s >= max(CALM_S, self._wait_s(past)):
+            past.times = 0
+
     def _wait_s(self, past: _Past) -> float:
         if past.times < 2:
             return 0.0
@@ -279,7 +304,7 @@ class Returns:
     def _why(self, pnn: int) -> str:
         past, now_s = self._past[pnn], self._state.now_s
         if past.trouble:
-            return f"it could not take part in a recovery: {past.trouble}"
+            return f"{_SPOILT}: {past.trouble}"
         number = sum(now_s - each < LATELY_S for each in past.breaks_s)
         often = "once" if number == 1 else f"{number} times"
         if past.has_ended:
