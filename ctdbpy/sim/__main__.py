@@ -52,6 +52,12 @@ def main() -> int:
     parser.add_argument(
         "--remote", type=int, default=0, help="nodes at another site, the last ones (default 0)"
     )
+    parser.add_argument(
+        "--everyday", action="store_true", help="settings and versions change, cables flap, nodes join broken"
+    )
+    parser.add_argument(
+        "--mixed", action="store_true", help="as --everyday, and the seed decides all options but --faults"
+    )
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--trace", action="store_true", help="print what happened")
     parser.add_argument(
@@ -79,7 +85,10 @@ def main() -> int:
         watchdogs=options.watchdogs,
         disks=options.disks,
         remote=options.remote,
+        everyday=options.everyday,
     )
+    if options.mixed:
+        wanted = [runs.mixed(each.seed, each.faults) for each in wanted]
     if options.trace:
         return _report(_show(map(partial(runs.one, with_trace=True), wanted), len(wanted)))
     return _report(_show(_many(wanted, options.jobs), len(wanted)))

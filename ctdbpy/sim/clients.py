@@ -87,6 +87,10 @@ class Program(ABC):
         """Call `act` after this time, or when the machine goes on if it is paused then."""
         self.node.host_later(seconds, act)
 
+    def pause(self, seconds: float, act: Callable[[], None]) -> None:
+        """As `later`, but the pause may be longer while nothing happens in the cluster."""
+        self.node.host_later(self.world.pause_s(seconds), act)
+
     def _receive(self, data: bytes) -> None:
         self._received += data
         while (length := packets.peek_length(self._received)) is not None and len(self._received) >= length:
@@ -142,13 +146,13 @@ class Client(Program):
         if self.is_stopped:
             return
         self._key = self.world.random.choice(self._keys)
-        self.later(self.world.random.uniform(*self._think_s), self._try)
+        self.pause(self.world.random.uniform(*self._think_s), self._try)
 
     def _try(self) -> None:
         if not self.lives:
             return
         if self.is_locked_out:
-            self.later(FROZEN_RETRY_S, self._try)
+            self.pause(FROZEN_RETRY_S, self._try)
             return
         tdb = self.node.records.tdb(self.db_id)
         record = tdb.fetch(self._key)

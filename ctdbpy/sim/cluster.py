@@ -100,6 +100,7 @@ class Cluster:
         odd_locks: bool = False,
         is_patient: bool = False,
         remote: int = 0,
+        everyday: bool = False,
     ) -> None:
         """Make the machines. `boot` starts the daemons.
 
@@ -114,9 +115,11 @@ class Cluster:
             resizing: Nodes are added and removed, and the quorum follows from their number.
             odd_locks: All nodes have a cluster lock, and at times some have a wrong one.
             remote: So many nodes, the last ones, are at another site.
+            everyday: Settings and versions change, clocks jump, cables flap, and nodes join broken.
+                Between faults, clients work more slowly.
             is_patient: Bans and steps of recoveries may last as long as in production, see `PATIENT`.
         """
-        self.world = World(seed)
+        self.world = World(seed, saves_work=everyday)
         self.network = Network(self.world)
         self.network.remote = frozenset(range(nodes - remote, nodes))
         self.lock = ClusterLock(self.world)
@@ -167,7 +170,7 @@ class Cluster:
             self.switch.on_switch = self._switched_off
             self.switch.on_confirm = self.confirm_off
         self.administrator = Administrator(self) if resizing else None
-        self.faults = Faults(self, only)
+        self.faults = Faults(self, only, everyday=everyday)
         self._in_recovery: list[Callable[[], None]] = []
 
     @property
@@ -192,7 +195,7 @@ class Cluster:
     def trouble(self, faults: int) -> None:
         """Let faults happen, one after the other, while clients work."""
         for _ in range(faults):
-            self.world.run(self.world.random.uniform(0.05, 1.5))
+            self.world.run_to_fault(self.world.random.uniform(0.05, 1.5))
             self.start_programs()
             self.faults.one()
 
@@ -264,15 +267,13 @@ class Cluster:
         node = self.new_node(self._addresses)
         for each in self.nodes[:-1]:
             if each.is_up:
-                control = packets.ReqControl(
-                    0, each.pnn, each.pnn, 0, Control.RELOAD_NODES_FILE, 0, 0, ControlFlag.NOREPLY, b""
-                )
-                self.administer(each, control)
+                self.tell(each, Control.RELOAD_NODES_FILE)
         node.boot()
         return node
 
-    def administer(self, node: SimNode, control: packets.ReqControl) -> None:
-        """Send a node a control, as from another node."""
+    def tell(self, node: SimNode, opcode: Control, data: bytes = b"") -> None:
+        """Send a node a control that needs no reply."""
+        control = packets.ReqControl(0, node.pnn, node.pnn, 0, opcode, 0, 0, ControlFlag.NOREPLY, data)
         node.later(0.0, lambda: node.step(inputs.NodeControlArrived(node.pnn, control)))
 
     def shut_down(self, node: SimNode) -> None:
@@ -288,11 +289,7 @@ class Cluster:
 
     def confirm_off(self, node: SimNode, target: SimNode) -> None:
         """Run `ctdbctl node confirm-off` on `node`, for the machine `target`."""
-        data = U32.pack(target.pnn)
-        control = packets.ReqControl(
-            0, node.pnn, node.pnn, 0, Control.CONFIRM_FENCED, 0, 0, ControlFlag.NOREPLY, data
-        )
-        self.administer(node, control)
+        self.tell(node, Control.CONFIRM_FENCED, U32.pack(target.pnn))
 
     def new_node(self, addresses: list[str]) -> SimNode:
         """Make the machine for the last line of this nodes file. It is not started."""

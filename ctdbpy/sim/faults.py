@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.net.heartbeats import Heartbeats
 from ctdbpy.sim import intruders
+from ctdbpy.sim.everyday import Everyday
 from ctdbpy.sim.node import NEWER, VERSION, SimNode
-from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import ControlFlag, NodeFlag
+from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader
 
@@ -75,7 +75,16 @@ ODD_LOCK_FAULTS: Final = (
 )
 #: Only in runs with two sites.
 SITE_FAULTS: Final = (("cut_line", 6), ("reject_line", 4), ("return_to_election", 2), ("promote", 4))
-#: Only if they are named with `--only`.
+#: Only in runs with everyday troubles. Those without a method here have one in `Everyday`.
+EVERYDAY_FAULTS: Final = (
+    ("retune", 6),
+    ("readdress", 4),
+    ("flap", 4),
+    ("join_broken", 4),
+    ("upgrade", 3),
+    ("clock_jump", 2),
+)
+#: In any run that names them with `--only`.
 RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump", 4))
 #: Faults in a recovery happen within this time after its start. A recovery takes a few tens of milliseconds.
 WITHIN_RECOVERY_S: Final = 0.05
@@ -90,8 +99,9 @@ STOPS_WITHIN_S: Final = 0.005
 class Faults:
     """Breaks and repairs one cluster."""
 
-    def __init__(self, cluster: Cluster, only: Collection[str] = ()) -> None:
+    def __init__(self, cluster: Cluster, only: Collection[str] = (), *, everyday: bool = False) -> None:
         self._cluster = cluster
+        self._everyday = Everyday(cluster)
         known: tuple[tuple[str, int], ...] = FAULTS
         if cluster.switch is not None:
             known += FENCING_FAULTS
@@ -103,6 +113,8 @@ class Faults:
             known += ODD_LOCK_FAULTS
         if cluster.network.remote:
             known += SITE_FAULTS
+        if everyday:
+            known += EVERYDAY_FAULTS
         chosen = [(name, weight) for name, weight in known if not only or name in only]
         chosen += [(name, weight) for name, weight in RARE_FAULTS if name in only]
         self._names = [name for name, _ in chosen]
@@ -126,7 +138,7 @@ class Faults:
             return
         node = self._world.random.choice(self._cluster.nodes)
         if node.is_up and not node.is_paused:
-            act: Callable[[SimNode], None] = getattr(self, f"_{name}")
+            act: Callable[[SimNode], None] = getattr(self, f"_{name}", None) or getattr(self._everyday, name)
             act(node)
 
     def mend(self) -> None:
@@ -134,6 +146,7 @@ class Faults:
 
         Pauses and bans end by themselves.
         """
+        self._everyday.mend()
         self._network.mend()
         self._cluster.lock.mend()
         if self._cluster.disk is not None:
@@ -167,11 +180,7 @@ class Faults:
     def set_stopped(self, node: SimNode, stopped: bool) -> None:
         """Run `ctdb stop` or `ctdb continue` for a node."""
         self._world.say(f"n{node.pnn} is {'stopped' if stopped else 'continued'}")
-        self._tell(node, Control.STOP_NODE if stopped else Control.CONTINUE_NODE)
-
-    def _tell(self, node: SimNode, opcode: Control, data: bytes = b"") -> None:
-        control = packets.ReqControl(0, node.pnn, node.pnn, 0, opcode, 0, 0, ControlFlag.NOREPLY, data)
-        self._cluster.administer(node, control)
+        self._cluster.tell(node, Control.STOP_NODE if stopped else Control.CONTINUE_NODE)
 
     # -- nodes ----------------------------------------------------------------------------------
 
@@ -328,7 +337,7 @@ class Faults:
         self._network.mend()
         for node in [each for each in self._cluster.nodes if each.is_up and each.node.state.is_leader]:
             for role in (0, 1):
-                self._tell(node, Control.SET_RECMASTERROLE, U32.pack(role))
+                self._cluster.tell(node, Control.SET_RECMASTERROLE, U32.pack(role))
         self._world.run(LONG_CUT_S)
 
     def _promote(self, node: SimNode) -> None:
@@ -339,7 +348,7 @@ class Faults:
         self.mend()
         self._world.run(1.0)
         if not cluster.unrest():
-            self._tell(node, Control.PROMOTE)
+            self._cluster.tell(node, Control.PROMOTE)
             self._world.run(1.0)
 
     def _flaky(self, node: SimNode) -> None:

@@ -97,6 +97,12 @@ class SimGuard:
             self._beats.set_peers(pnns)
             self._arm()
 
+    def set_limits(self) -> None:
+        """Tunables have changed."""
+        if not self._is_dead:
+            self._beats.set_limits(*self._node.heartbeat_limits)
+            self._arm()
+
     def expired(self) -> None:
         """The engine has noticed that the lease has ended."""
         self._lease.expired()

@@ -178,6 +178,7 @@ class SimNode:
         if self._shared_disk is not None:
             self.disk = SimDiskHeartbeat(self.world, self, self._shared_disk)
         self.step(inputs.Started())
+        self.records.on_tunables = self.guard.set_limits
         if self.disk is not None:
             self.disk.begin()
 

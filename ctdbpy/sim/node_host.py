@@ -145,7 +145,7 @@ class SimNodeHost:
             case effects.ReadNodes(read_id):
                 self._answer(inputs.NodesRead(read_id, node.nodes_file(), "", node.wanted_quorum))
             case effects.ReadPublicAddresses(read_id):
-                self._answer(inputs.PublicAddressesRead(read_id, node.node.state.config.public_addresses))
+                self._answer(inputs.PublicAddressesRead(read_id, node.public_addresses))
             case effects.ReadHomeNodes(read_id):
                 self._answer(inputs.HomeNodesRead(read_id, ()))
 

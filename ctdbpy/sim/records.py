@@ -30,6 +30,13 @@ class MemoryRecords(Engine):
         #: Called with the remote nodes that this node has just shut out.
         self.on_shut_out: Callable[[set[int]], None] = lambda _pnns: None
         self._shut: set[int] = set()
+        #: Called when the core has set the tunables.
+        self.on_tunables: Callable[[], None] = lambda: None
+
+    def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
+        """Use these values from now on."""
+        super().set_tunables(values)
+        self.on_tunables()
 
     def shut_out(self, pnns: tuple[int, ...]) -> None:
         """These nodes give and get no record any more."""

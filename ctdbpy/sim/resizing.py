@@ -11,8 +11,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.sim.node import SimNode
-from ctdbpy.wire import packets
-from ctdbpy.wire.constants import ControlFlag
 from ctdbpy.wire.controls import Control
 
 if TYPE_CHECKING:
@@ -160,7 +158,4 @@ class Administrator:
 
     def _reload(self, node: SimNode) -> None:
         if node.is_up:
-            control = packets.ReqControl(
-                0, node.pnn, node.pnn, 0, Control.RELOAD_NODES_FILE, 0, 0, ControlFlag.NOREPLY, b""
-            )
-            self._cluster.administer(node, control)
+            self._cluster.tell(node, Control.RELOAD_NODES_FILE)

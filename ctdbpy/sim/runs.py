@@ -18,6 +18,15 @@ FAULTS: Final = 12
 FENCING: Final = 0.4
 #: The share of runs in which some nodes have a wrong cluster lock at times.
 ODD_LOCKS: Final = 0.2
+#: Mixed runs: the sizes with which clusters begin, and the share of runs with each option.
+MIXED_SIZES: Final = ((2, 35), (3, 55), (4, 6), (5, 4))
+MIXED: Final = (
+    ("resizing", 0.35),
+    ("addresses", 0.3),
+    ("watchdogs", 0.08),
+    ("disks", 0.08),
+    ("remote", 0.06),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +47,7 @@ class Wanted:
     disks: bool = False
     #: So many nodes, the last ones, are at another site.
     remote: int = 0
+    everyday: bool = False
 
     @property
     def command(self) -> str:
@@ -52,7 +62,8 @@ class Wanted:
         disks = " --disks" if self.disks else ""
         remote = f" --remote {self.remote}" if self.remote else ""
         odd_locks = f" --{'' if self.odd_locks else 'no-'}odd-locks"
-        kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}{bad}{remote}"
+        everyday = " --everyday" if self.everyday else ""
+        kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}{bad}{remote}{everyday}"
         return f"python -m ctdbpy.sim {chosen}{addresses}{kinds} --trace"
 
 
@@ -98,6 +109,7 @@ def wanted_runs(
     watchdogs: bool = False,
     disks: bool = False,
     remote: int = 0,
+    everyday: bool = False,
 ) -> list[Wanted]:
     """The parameters of runs with consecutive seeds. The seed decides those that are None."""
     return [
@@ -114,9 +126,31 @@ def wanted_runs(
             watchdogs,
             disks,
             remote,
+            everyday,
         )
         for seed in range(first, first + runs)
     ]
+
+
+def mixed(seed: int, faults: int = FAULTS) -> Wanted:
+    """A run with everyday troubles, in which the seed decides all options."""
+    random = Random(f"mixed {seed}")
+    numbers, weights = zip(*MIXED_SIZES, strict=True)
+    (nodes,) = random.choices(numbers, weights)
+    has = {name: random.random() < share for name, share in MIXED}
+    return Wanted(
+        seed,
+        nodes,
+        faults,
+        addresses=nodes if has["addresses"] else 0,
+        fencing=has_fencing(seed),
+        resizing=has["resizing"],
+        odd_locks=has_odd_locks(seed) and not has["resizing"],
+        watchdogs=has["watchdogs"],
+        disks=has["disks"],
+        remote=int(has["remote"]),
+        everyday=True,
+    )
 
 
 def one(wanted: Wanted, *, with_trace: bool = False) -> Result:
@@ -136,6 +170,7 @@ def one(wanted: Wanted, *, with_trace: bool = False) -> Result:
         odd_locks=wanted.odd_locks,
         is_patient=bool(wanted.bad),
         remote=wanted.remote,
+        everyday=wanted.everyday,
     )
     failure = ""
     try:

@@ -88,7 +88,7 @@ class Transactor(Program):
 
     def _next(self) -> None:
         if not self.is_stopped and not self.is_dead:
-            self.later(self.world.random.uniform(*self.think_s), self._try)
+            self.pause(self.world.random.uniform(*self.think_s), self._try)
 
     def _try(self) -> None:
         if not self.lives:
@@ -97,7 +97,7 @@ class Transactor(Program):
             self._turn.end(self)
             return
         if self.is_locked_out or not self._turn.take(self):
-            self.later(FROZEN_RETRY_S * 5, self._try)
+            self.pause(FROZEN_RETRY_S * 5, self._try)
             return
         self._commit()
 
@@ -185,7 +185,7 @@ class LockingTransactor(Transactor):
         if not self.lives:
             return
         if self.is_locked_out:
-            self.later(FROZEN_RETRY_S, self._begin)
+            self.pause(FROZEN_RETRY_S, self._begin)
         elif not self._turn.is_held_by(self):
             self._next()
         else:
@@ -203,7 +203,7 @@ class LockingTransactor(Transactor):
         if not self.lives:
             return False
         if self.node.workers.is_locked(self._locks_id):
-            self.later(FROZEN_RETRY_S, self._step)
+            self.pause(FROZEN_RETRY_S, self._step)
             return False
         record = self.node.records.tdb(self._locks_id).fetch(self._lock_key)
         is_there = record is not None and len(record) >= RecordHeader.SIZE

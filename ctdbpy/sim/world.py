@@ -14,12 +14,18 @@ from typing import Final
 
 START_S: Final = 1000.0
 STEPS_MAX: Final = 5_000_000
+#: In a world that saves work: for how long after each line of the trace programs work at their full pace, and
+#: how many times longer their pauses are otherwise, up to which time.
+BUSY_S: Final = 0.03
+CALM_PAUSES: Final = 20
+CALM_S_MAX: Final = 1.0
 
 
 class World:
     """A clock, a queue of scheduled calls, one source of random numbers, and the trace of the run."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, saves_work: bool = False) -> None:
+        """saves_work: programs are slow while nothing happens, so that an hour tries more faults."""
         self.seed = seed
         self.random = Random(seed)
         self.now_s = START_S
@@ -28,6 +34,9 @@ class World:
         self.boots = 0
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._count = 0
+        self._saves_work = saves_work
+        self._busy_until_s = 0.0
+        self._fault_s = 0.0
 
     def later(self, seconds: float, act: Callable[[], None]) -> None:
         """Schedule a call after this time."""
@@ -37,6 +46,22 @@ class World:
     def say(self, text: str) -> None:
         """Add a line to the trace."""
         self.trace.append(f"{self.now_s - START_S:10.6f} {text}")
+        self._busy_until_s = self.now_s + BUSY_S
+
+    def pause_s(self, seconds: float) -> float:
+        """How long a program pauses now, if it does for `seconds` at its full pace."""
+        if not self._saves_work or self.now_s < self._busy_until_s:
+            return seconds
+        calm_s = min(seconds * CALM_PAUSES, CALM_S_MAX)
+        if self.now_s < self._fault_s:
+            # Each program wakes at another moment shortly before the fault.
+            calm_s = min(calm_s, self._fault_s - seconds * CALM_PAUSES % BUSY_S - self.now_s)
+        return max(seconds, calm_s)
+
+    def run_to_fault(self, seconds: float) -> None:
+        """As `run`. At its end programs work at their full pace, so that a fault meets records that move."""
+        self._fault_s = self.now_s + seconds
+        self.run(seconds)
 
     def run(self, seconds: float) -> None:
         """Let this time pass, and make the calls scheduled in it."""

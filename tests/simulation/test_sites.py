@@ -15,10 +15,9 @@ from ctdbpy.sim import network
 from ctdbpy.sim.checkers import persistent_value
 from ctdbpy.sim.clients import Client, Program
 from ctdbpy.sim.cluster import DATABASE, HARMLESS, Cluster, run
-from ctdbpy.sim.node import SimNode
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import CallFlag, CallId, ControlFlag, RecordFlag
+from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of
 from ctdbpy.wire.structures import PidSrvid
@@ -33,12 +32,6 @@ def working(nodes: int = 3, remote: int = 1) -> Cluster:
 
 def generations(cluster: Cluster) -> set[int]:
     return {node.node.state.generation for node in cluster.nodes}
-
-
-def tell(cluster: Cluster, node: SimNode, opcode: Control, data: bytes = b"") -> None:
-    cluster.administer(
-        node, packets.ReqControl(0, node.pnn, node.pnn, 0, opcode, 0, 0, ControlFlag.NOREPLY, data)
-    )
 
 
 @pytest.mark.parametrize(("nodes", "remote"), [(2, 1), (3, 1), (4, 1), (5, 2)])
@@ -107,7 +100,7 @@ def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, r
         return bool(record and RecordHeader.unpack(record).flags & RecordFlag.RO_HAVE_READONLY)
 
     for node in cluster.nodes:
-        tell(cluster, node, Control.SET_DB_READONLY, U32.pack(db_id))
+        cluster.tell(node, Control.SET_DB_READONLY, U32.pack(db_id))
     last = write(owner)[-1]
     Reader(cluster.world, cluster.nodes[reader], DATABASE, Control.DB_ATTACH)
     assert cluster.world.run_until(has_copy, 1.0)
@@ -232,10 +225,10 @@ def test_a_site_that_lacks_commits_is_not_promoted_beside_a_whole_main_site() ->
     cluster.network.cut_line()
     cluster.world.run(2.0)
     for node in cluster.nodes[:2]:
-        tell(cluster, node, Control.STOP_NODE)
+        cluster.tell(node, Control.STOP_NODE)
     cluster.network.mend()
     cluster.world.run(5.0)
-    tell(cluster, cluster.nodes[2], Control.PROMOTE)
+    cluster.tell(cluster.nodes[2], Control.PROMOTE)
     cluster.world.run(1.0)
     assert cluster.nodes[2].is_remote
 
@@ -263,7 +256,7 @@ def test_time_limits_follow_the_round_trip(way_s: float, monkeypatch: pytest.Mon
 
 def test_a_node_without_the_lmaster_role_gets_commits() -> None:
     cluster = working(remote=0)
-    tell(cluster, cluster.nodes[2], Control.SET_LMASTERROLE, U32.pack(0))
+    cluster.tell(cluster.nodes[2], Control.SET_LMASTERROLE, U32.pack(0))
     cluster.world.run(2.0)
     before = generations(cluster)
     cluster.peace()
@@ -278,7 +271,7 @@ def test_a_cluster_gets_sites_while_it_serves(monkeypatch: pytest.MonkeyPatch) -
     for node in cluster.nodes:
         assert not cluster.nodes[3].is_remote, "all nodes have to know first"
         monkeypatch.setattr(node, "nodes_file", lambda: placed)
-        tell(cluster, node, Control.RELOAD_NODES_FILE)
+        cluster.tell(node, Control.RELOAD_NODES_FILE)
         cluster.world.run(1.5)
     cluster.peace()
     assert [node.is_remote for node in cluster.nodes] == [False, False, False, True]
