@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -145,6 +146,30 @@ class LocalRecords(Engine):
             return tdb.fetch(key)
         finally:
             tdb.lockall_unmark()
+
+    def delete_if_unchanged(self, db_id: int, key: bytes, header: bytes) -> bool:
+        """For vacuuming: delete an empty record that still has this header."""
+        with self._freeing(db_id):
+            return super().delete_if_unchanged(db_id, key, header)
+
+    def try_delete(self, db_id: int, key: bytes, rsn: int) -> bool:
+        """For vacuuming: delete this node's old copy."""
+        with self._freeing(db_id):
+            return super().try_delete(db_id, key, rsn)
+
+    @contextmanager
+    def _freeing(self, db_id: int) -> Iterator[None]:
+        """Have deleted records give their room back to the whole file.
+
+        Otherwise they stay in their chains, and keep the free areas between them from being merged. The file
+        then grows, and each store searches thousands of small areas.
+        """
+        tdb = self.tdb(db_id)
+        tdb.set_max_dead(0)
+        try:
+            yield
+        finally:
+            tdb.set_max_dead(self._layout.max_dead)
 
     def counters(self) -> dict[str, int]:
         """Return the counters under their names in upstream's statistics."""

@@ -477,6 +477,10 @@ cdef class Tdb:
         """libtdb's change counter; 0 until `enable_seqnum`."""
         return libtdb.tdb_get_seqnum(self.handle())
 
+    def set_max_dead(self, int number):
+        """This handle leaves so many deleted records in each chain, to use their room there again."""
+        libtdb.tdb_set_max_dead(self.handle(), number)
+
     def enable_seqnum(self):
         """Count every change from now on."""
         libtdb.tdb_enable_seqnum(self.handle())
