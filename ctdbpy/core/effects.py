@@ -143,7 +143,7 @@ class JobKind(Enum):
     UPDATE      rec_buffer                    - (status EEXIST if a record's rsn is too old)
     TRAVERSE    u32 reqid, u32 dmaster, u8    parts: back-to-back rec_data with this reqid. Records of this
                 with_empty                    dmaster (0xFFFFFFFF: of all); empty ones only if asked for
-    FREEZE      -                             -
+    FREEZE      -                             `EMPTY_COPY` or nothing
     THAW        -                             -
     BEGIN       -                             -      start a transaction on the frozen database
     COMMIT      -                             -

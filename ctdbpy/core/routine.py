@@ -27,6 +27,7 @@ _CONTROLS: Final = frozenset(
         Control.DB_PUSH_START,
         Control.DB_PUSH_CONFIRM,
         Control.DB_TRANSACTION_COMMIT,
+        Control.KEEP_EMPTY,
         Control.DB_THAW,
     }
 )

@@ -76,6 +76,14 @@ class HelperSocket:
         if not is_waiting:
             self._write()
 
+    def send_soon(self, *pieces: bytes) -> None:
+        """As `send`, but together with all else of this turn of the loop: the process is woken only once."""
+        if self._is_closed:
+            return
+        if not self._unsent:
+            self._loop.call_soon(self._write)
+        self._unsent += [memoryview(piece) for piece in pieces if piece]
+
     def send_with(self, data: bytes, fds: Sequence[int]) -> None:
         """Send some bytes together with descriptors, before anything else."""
         try:

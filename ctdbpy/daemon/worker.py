@@ -49,7 +49,8 @@ class Worker:
 
     def ask(self, request: Request) -> None:
         """Send a request as soon as the worker can take it."""
-        self._process.send(*request.pieces())
+        send = self._process.send_soon if len(self.jobs) > 1 else self._process.send
+        send(*request.pieces())
 
     def pause(self) -> None:
         """Read no answers until `resume` is called."""

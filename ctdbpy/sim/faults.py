@@ -155,9 +155,9 @@ class Faults:
         for node in self._cluster.history.present:
             if node.version != VERSION:
                 # The upgrade is undone: this node gets the version of the others again.
-                node.version = VERSION
                 self.kill(node)
             if not node.is_up:
+                node.version = VERSION
                 node.boot()
                 continue
             if not node.workers.is_well:

@@ -163,8 +163,7 @@ class MemoryWorkers:
         session = self._session(job.db_id)
         match job.kind:
             case JobKind.FREEZE:
-                session.is_frozen = True
-                yield b""
+                yield session.frozen()
             case JobKind.THAW:
                 if session.in_transaction:
                     list(_drain(session, Plain(Kind.CANCEL)))

@@ -26,6 +26,7 @@ last = 0; the end has last = 1 and carries a text when status is not 0, otherwis
                                                                      to schedule for deletion: u32 length, key
     UPDATE                          -                                u32 number of records stored
     COUNT                           -                                u64 records, u64 records with data
+    FREEZE                          -                                `EMPTY_COPY` or nothing
     FREE_AREAS                      -                                u32 number of free areas
     the others                      -                                -
 

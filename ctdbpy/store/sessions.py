@@ -14,6 +14,7 @@ from ctdbpy.store.chains import are_empty, chain_starts
 from ctdbpy.store.jobs import Database, Kind, Task
 from ctdbpy.store.merge import Merge
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.wire.records import EMPTY_COPY
 
 #: All clients of a database wait while a file is repacked: two seconds for 150,000 records.
 REPACKED_MAX: Final = 20_000
@@ -27,7 +28,7 @@ class Session:
     """One database, and the state in which earlier jobs have left it: frozen or not, in a transaction or not.
 
     The session does not freeze the database, which means waiting for other processes. Its owner
-    does, and sets `is_frozen`.
+    does, and calls `frozen`.
     """
 
     def __init__(self, tdb: Tdb, database: Database) -> None:
@@ -46,6 +47,14 @@ class Session:
     def before(self) -> dict[bytes, bytes] | None:
         """Content that a TDB in memory gets back if its open transaction is cancelled; else None."""
         return self._before if self.in_transaction else None
+
+    def frozen(self) -> bytes:
+        """The owner has got all locks. Returns the answer to FREEZE."""
+        self.is_frozen = True
+        if not self.database.is_volatile or self.in_transaction:
+            return b""
+        is_empty = not bulk.count(self.tdb)[0] if self.tdb.is_in_memory else are_empty(self._chain_starts())
+        return EMPTY_COPY if is_empty else b""
 
     def perform(self, task: Task) -> Generator[bytes, None, bytes]:
         """Execute a job: yield the parts of its answer and return the end (see `jobs`).

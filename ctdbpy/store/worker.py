@@ -159,6 +159,7 @@ class Worker:
             if request.task.kind == Kind.FREEZE:
                 if self._begin_freeze(request):
                     return
+                data = self._sessions[request.database.path].frozen()
             else:
                 data = self._do(request)
         except Stopped:
@@ -229,7 +230,7 @@ class Worker:
             status, data = status_of(error), str(error).encode("utf-8", "replace")
         else:
             self._frozen[path] = freezing.holder
-            freezing.session.is_frozen = True
+            data = freezing.session.frozen()
         self._poll.put_back(freezing.held)
         self._connection.sendall(Answer(freezing.job_id, status, True, data).pack())
 

@@ -283,6 +283,7 @@ _SPECS: Final = (
     _live(Control.AGREE, Str0, Nothing, "ours; the quorum that all nodes follow from now on"),
     _live(Control.GET_NODE_NAMES, Nothing, Profiles, "ours; only the field `name` of the profiles"),
     _live(Control.GET_LEFT_GENERATIONS, Nothing, DbGenerations, "ours; of a stopped node's old copies"),
+    _live(Control.KEEP_EMPTY, TransDb, Nothing, "ours; an empty copy gets this generation"),
     _live(Control.PULL_LEFT_COPY, PullDbExt, U32, "ours; DB_PULL of a stopped node's old copy"),
     _live(Control.GET_KEYS, Nothing, Text, "ours; the key file, only for daemons with secure links"),
     _live(Control.GET_HEARTBEATS, Nothing, Profiles, "ours; which heartbeats are signed, and refused ones"),

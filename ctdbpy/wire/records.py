@@ -18,6 +18,9 @@ from ctdbpy.wire.constants import Operation
 #: The key, with its NUL, under which persistent and replicated databases keep their sequence number, a u64.
 SEQNUM_KEY: Final = b"__db_sequence_number__\0"
 
+#: The answer to a freeze if the database is volatile and certainly has no record.
+EMPTY_COPY: Final = b"\1"
+
 #: The fields of `RecordHeader`, for loops in which making the object would take most of the time.
 HEADER: Final = struct.Struct("=QIII4x")
 _REC_DATA: Final = struct.Struct("=IIII")

@@ -8,9 +8,11 @@ from typing import Any
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, no_database, of_database
+from ctdbpy.core.membership.profiles import EMPTY_COPIES
 from ctdbpy.core.requests import Reply, Request, refuse
 from ctdbpy.core.state import Database
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
 _Answer = Reply | Coroutine[Any, Any, Reply]
@@ -51,8 +53,15 @@ def _freeze_all(components: Components, _request: Request, _value: None) -> _Ans
     return components.freezes.freeze_all()
 
 
-def _freeze(components: Components, database: Database) -> _Answer:
-    return components.freezes.freeze(database)
+async def _freeze(components: Components, request: Request, database: Database) -> Reply:
+    freezes = components.freezes
+    reply = await freezes.in_turn(database, lambda: freezes.freeze(database))
+    asker = (
+        None if request.control.client_id or request.client else components.state.profiles.get(request.pnn)
+    )
+    if reply.is_good and freezes.is_empty(database) and asker is not None and EMPTY_COPIES in asker.features:
+        return Reply(data=EMPTY_COPY)
+    return reply
 
 
 def _thaw(components: Components, _request: Request, database: Database) -> _Answer:
@@ -92,6 +101,10 @@ def _commit(components: Components, database: Database, transaction: int) -> _An
     return components.freezes.commit(database, transaction)
 
 
+def _keep_empty(components: Components, database: Database, generation: int) -> _Answer:
+    return components.freezes.keep_empty(database, generation)
+
+
 def _wipe(components: Components, database: Database, transaction: int) -> _Answer:
     return components.freezes.wipe(database, transaction)
 
@@ -118,7 +131,8 @@ def _push_confirm(components: Components, database: Database) -> _Answer:
 
 HANDLERS: dict[Control, Handler] = {
     Control.FREEZE: _freeze_all,
-    Control.DB_FREEZE: _of_database(_freeze),
+    Control.DB_FREEZE: of_database(_freeze),
+    Control.KEEP_EMPTY: _in_transaction(_keep_empty),
     Control.DB_THAW: of_database(_thaw),
     Control.DB_TRANSACTION_START: _in_transaction(_begin),
     Control.DB_TRANSACTION_COMMIT: _in_transaction(_commit),

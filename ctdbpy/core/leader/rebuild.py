@@ -8,6 +8,8 @@ Of a volatile database, only copies of the latest generation count. So a node br
 others recovered without it. If a recovery fails after some nodes have committed, their copies are the ones
 that count in the next.
 
+Many of Samba's volatile databases are empty on all nodes. These only get the new generation.
+
 Source: docs/reference 7.10.
 """
 
@@ -30,6 +32,7 @@ from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32, U64, Str0
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
 ATTACH = {
@@ -114,14 +117,18 @@ class Rebuild(ControlRound):
         number = U32.pack(wanted.db_id)
         transaction = TransDb(wanted.db_id, self._generation).pack()
         await self._attach(wanted)
-        await self.all(self._nodes, Control.DB_FREEZE, number)
+        frozen = await self.all(self._nodes, Control.DB_FREEZE, number)
         if not wanted.is_volatile:
             # Nodes report sequence numbers only inside a transaction.
             await self.all(self._nodes, Control.DB_TRANSACTION_START, transaction)
         sources = await self._sources(wanted)
+        left = [pnn for pnn, db_ids in self._left.items() if wanted.db_id in db_ids]
+        if all(pnn in frozen and frozen[pnn].data == EMPTY_COPY for pnn in (*frozen, *sources, *left)):
+            await self.all(self._nodes, Control.KEEP_EMPTY, transaction)
+            await self.all(self._nodes, Control.DB_THAW, number)
+            return 0
         table, srvid = self._table(wanted, sources), self.new_srvid()
         prepared = [self._prepare(pnn, wanted, table, pnn in sources, srvid) for pnn in self._nodes]
-        left = [pnn for pnn, db_ids in self._left.items() if wanted.db_id in db_ids]
         saved = [self._save(pnn, wanted, table) for pnn in left if pnn not in self._nodes]
         remote = [self._add_remote(pnn, wanted, table) for pnn in sources if pnn in self._remote]
         await self.runner.gather("prepare", [table.begun(), *prepared, *saved, *remote])

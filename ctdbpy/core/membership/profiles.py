@@ -19,8 +19,10 @@ from ctdbpy.wire.constants import Capability
 from ctdbpy.wire.profiles import Profile, Profiles
 from ctdbpy.wire.srvids import SRVID_PROFILES
 
+#: Feature: as leader, the node wants to know whether a copy that it has had frozen is empty.
+EMPTY_COPIES: Final = "empty-copies"
 #: What this release can do and older ones cannot, one word each.
-FEATURES: Final = (AGREES,)
+FEATURES: Final = (AGREES, EMPTY_COPIES)
 
 
 def own_profile(state: State) -> Profile:

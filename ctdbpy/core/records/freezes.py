@@ -21,6 +21,7 @@ from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.requests import OK, Reply, refuse
 from ctdbpy.core.state import Database, Freeze, State
 from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag
+from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.srvids import srvid_of_pace
 
 _PULL: Final = struct.Struct("=II")
@@ -62,6 +63,8 @@ class Freezes:
         self._commits: dict[int, Promise[Outcome]] = {}
         #: By database: the end of the last operation requested with `in_turn`.
         self._turns: dict[int, Promise[None]] = {}
+        #: Frozen volatile databases that certainly have no record.
+        self._empty: set[int] = set()
         self._departures_seen = 0
         self._suspensions_seen = 0
 
@@ -170,6 +173,7 @@ class Freezes:
         reason = self._cannot(database, transaction)
         if reason:
             return refuse(f"cannot commit on {database.name!r}: {reason}")
+        self._empty.discard(database.db_id)
         job = self._jobs.start(JobKind.COMMIT, database.db_id, session=database.session)
         self._commits[database.db_id] = job.ended
         outcome = await job.ended
@@ -180,6 +184,19 @@ class Freezes:
         self._state.set_db_generation(database, transaction)
         if database.is_persistent and database.unhealthy:
             self._mend(database)
+        return OK
+
+    def is_empty(self, database: Database) -> bool:
+        """True if this volatile database is frozen, and certainly has no record."""
+        return database.db_id in self._empty and database.is_frozen and database.transaction is None
+
+    def keep_empty(self, database: Database, generation: int) -> Reply:
+        """Do as much as the commit of a transaction without records would: no node has any."""
+        if not self.is_empty(database):
+            return refuse(f"cannot keep {database.name!r} as it is: it is not frozen and empty")
+        if generation != self._state.generation:
+            return refuse(f"cannot keep {database.name!r} as it is: the generation is not {generation}")
+        self._state.set_db_generation(database, generation)
         return OK
 
     async def finish_commits(self) -> None:
@@ -344,6 +361,8 @@ class Freezes:
         del self._changes[database.db_id]
         if outcome.is_good and database.session == session:
             database.freeze = Freeze.FROZEN
+            if outcome.data == EMPTY_COPY:
+                self._empty.add(database.db_id)
             return OK
         self._thawed(database)
         return refuse(f"cannot freeze {database.name!r}: {outcome.error or 'its worker died'}")
@@ -367,6 +386,7 @@ class Freezes:
 
     def _thawed(self, database: Database) -> None:
         self._end_push(database)
+        self._empty.discard(database.db_id)
         database.freeze = Freeze.THAWED
         database.thaws += 1
         database.session = 0

@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A recovery rebuilds a volatile database unless it is empty on all nodes."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.core.membership import profiles
+from ctdbpy.core.quorum import AGREES
+from ctdbpy.sim.cluster import Cluster
+from ctdbpy.wire.codecs import Str0
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import RecordHeader, db_id_of
+
+NAME = "rarely-used.tdb"
+DB_ID = db_id_of(NAME)
+
+
+def attached():
+    cluster = Cluster(1, clients=1)
+    cluster.boot()
+    for node in cluster.nodes:
+        cluster.tell(node, Control.DB_ATTACH, Str0.pack(NAME))
+    cluster.world.run(0.1)
+    return cluster
+
+
+def recover(cluster):
+    """Returns the databases that were written anew on node 0."""
+    first, written = cluster.nodes[0], []
+    old, watch = first.node.state.generation, first.workers.on_commit
+
+    def commit(db_id, before):
+        written.append(db_id)
+        watch(db_id, before)
+
+    first.workers.on_commit = commit
+    cluster.ask_to_recover(first)
+    cluster.come_to_rest()
+    assert old != first.node.state.generation == first.node.state.databases[DB_ID].generation
+    return written
+
+
+def test_an_empty_database_only_gets_the_new_generation():
+    assert DB_ID not in recover(attached())
+
+
+def test_a_leader_of_an_earlier_release_is_not_told_of_empty_copies(monkeypatch):
+    monkeypatch.setattr(profiles, "FEATURES", (AGREES,))
+    assert DB_ID in recover(attached())
+
+
+@pytest.mark.parametrize("pnn", range(3))
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_record_that_one_node_has_got_since_reaches_all(pnn, is_stopped):
+    cluster = attached()
+    recover(cluster)
+    owner = cluster.nodes[pnn]
+    owner.records.tdb(DB_ID).store(b"key", RecordHeader(1, pnn).pack() + b"value")
+    if is_stopped:
+        cluster.end_programs(owner)
+        cluster.faults.set_stopped(owner, True)
+        cluster.world.run(1.0)
+    else:
+        recover(cluster)
+    for node in cluster.nodes:
+        assert node.records.tdb(DB_ID).fetch(b"key")[RecordHeader.SIZE :] == b"value"
