@@ -340,7 +340,7 @@ def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> Non
     scene.check()
 
 
-def test_a_node_that_joins_with_a_full_disk_is_left_out_at_once(begin: Begin) -> None:
+def test_a_node_with_a_full_disk_is_left_out_at_once_when_it_joins_and_as_a_member(begin: Begin) -> None:
     scene = begin("full.tdb")
     cluster, leader = scene.cluster, scene.leader()
     lost = scene.others(leader)[0]
@@ -354,6 +354,19 @@ def test_a_node_that_joins_with_a_full_disk_is_left_out_at_once(begin: Begin) ->
         cluster.start(lost)
         scene.wait_for_line(leader, f"node {lost[1:]} is banned for .*[Nn]o space left")
         assert scene.count(leader, "recovery failed") == 1
+        scene.run.wait_for_changes(_WORK, *scene.others(lost))
+        cluster.lab.run(lost, ["mount", "-o", "remount,size=200m", "/var/lib/ctdb"], timeout_s=10)
+        cluster.tool(lost, "unban")
+        cluster.wait_healthy()
+        cluster.tool(leader, "attach", "grows.tdb", "persistent")
+        cluster.tool(leader, "pstore", "grows.tdb", "key", "small")
+        failed, banned = scene.count(leader, "recovery failed"), scene.count(leader, "is banned for")
+        cluster.lab.run(lost, ["sh", "-c", "cat /dev/zero >/var/lib/ctdb/filler || true"], timeout_s=30)
+        for number in range(3):
+            cluster.tool(leader, "pstore", "grows.tdb", f"key{number}", "x" * 100_000)
+        scene.wait_for_lines(leader, "is banned for .*[Nn]o space left", banned + 1)
+        assert scene.count(leader, "recovery failed") > failed
+        assert not scene.count(leader, "ban credits: .*[Nn]o space left")
         scene.run.wait_for_changes(_WORK, *scene.others(lost))
         cluster.stop(lost)
     finally:
