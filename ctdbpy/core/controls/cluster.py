@@ -61,14 +61,11 @@ async def _set_recmode(components: Components, request: Request, mode: int) -> R
     await components.serve_lease.lasting_obstacle(components.runner)
     if reason := _obstacle(components):
         return refuse(reason)
-    for database in state.databases.values():
-        if database.generation != state.generation:
-            return refuse(f"{database.name!r} is of generation {database.generation}, not {state.generation}")
     if reason := await components.cluster_lock.check():
         return refuse(reason)
     if state.databases and all(database.is_frozen for database in state.databases.values()):
         await components.freezes.thaw_all()
-    # This node's state may have changed during the waits above.
+    # This node's state may have changed during the waits above. It may have a new database, too.
     if reason := _obstacle(components):
         return refuse(reason)
     if known != (state.generation, state.membership.map_is_new):
@@ -80,12 +77,17 @@ async def _set_recmode(components: Components, request: Request, mode: int) -> R
 
 def _obstacle(components: Components) -> str:
     """Why this node must not leave recovery mode, "" if it may."""
-    if components.state.recovery_wanted:
-        return f"another recovery is wanted: {components.state.recovery_wanted}"
-    if components.state.is_inactive:
+    state = components.state
+    if state.recovery_wanted:
+        return f"another recovery is wanted: {state.recovery_wanted}"
+    if state.is_inactive:
         return "this node is banned or stopped"
-    obstacle = components.serve_lease.obstacle()
-    return f"this node must not serve: {obstacle}" if obstacle else ""
+    if obstacle := components.serve_lease.obstacle():
+        return f"this node must not serve: {obstacle}"
+    for database in state.databases.values():
+        if database.generation != state.generation:
+            return f"{database.name!r} is of generation {database.generation}, not {state.generation}"
+    return ""
 
 
 def _vnnmap(components: Components, _request: Request, _value: None) -> Reply:
