@@ -118,7 +118,11 @@ class Administrator:
         self._cluster.end_programs(node)
         self._cluster.shut_down(node)
         self._file[node.pnn] = ""
-        self._spread(self._world.random.uniform(0.3, 1.0))
+        delay_s, life = self._world.random.uniform(0.3, 1.0), node.life
+        if node.is_fenced:
+            # A deleted node is not fenced any more. If it hangs, the administrator switches it off first.
+            self._world.later(delay_s, lambda: node.power_off() if node.is_up and node.life == life else None)
+        self._spread(delay_s)
         if self._world.random.random() < GHOSTS:
             self._world.later(self._world.random.uniform(0.5, 3.0), lambda: self._haunt(node))
 
