@@ -452,7 +452,8 @@ class ComesToRest(Checker):
                     found.append(f"n{node.pnn} sees node {peer.pnn} with flags {flag_names(peer.flags)}")
             for each in node.public_addresses:
                 hosts = [other.pnn for other in self.history.nodes if each.address in other.host.answers]
-                if len(hosts) != 1:
+                # If this node cannot have the address, another node that can misses it.
+                if len(hosts) > 1 or not (hosts or node.host.refuses(each.address)):
                     found.append(f"{each.address} is on nodes {hosts}")
             for database in state.databases.values():
                 waiting = node.records.queues(database.db_id)

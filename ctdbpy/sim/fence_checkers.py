@@ -73,7 +73,9 @@ class FewFenceNobody(Checker):
                 )
             return
         since_s = node.world.now_s - WITNESS_S
-        witnesses = [pnn for pnn, heard_s in node.guard.heard_s.items() if heard_s >= since_s]
+        # Until its first heartbeat arrives, a node counts as upstream's daemon does: by its link.
+        by_link = {pnn: node.network.heard_s(node.pnn, pnn) for pnn in node.node.state.linked}
+        witnesses = [pnn for pnn, heard_s in (by_link | node.guard.heard_s).items() if heard_s >= since_s]
         if not node.node.state.agreement.is_met_by((node.pnn, *witnesses)):
             raise self.fail(
                 f"n{node.pnn} has n{target.pnn} fenced, but has lately heard only {witnesses} of "

@@ -93,7 +93,7 @@ class SimHost:
                 left_s = self._left_s()
                 if left_s is not None and left_s <= 0:
                     error = "the lease is over"
-                elif self._refuses(address):
+                elif self.refuses(address):
                     error = "the kernel refuses"
                 else:
                     self.carried[address] = prefix
@@ -108,7 +108,7 @@ class SimHost:
         self._changed()
         self.look()
 
-    def _refuses(self, address: str) -> bool:
+    def refuses(self, address: str) -> bool:
         """True if the kernel fails to put this address: node 1 can never have the first one."""
         first = next((each.address for each in self._node.public_addresses), "")
         return self._node.pnn == 1 and address == first

@@ -136,6 +136,7 @@ def minority_may_lead(patch: pytest.MonkeyPatch) -> None:
         self._node.node.state.lease.is_held = True
 
     patch.setattr(SimGuard, "tell", tell)
+    patch.setattr(State, "has_majority", True)
 
 
 def everybody_leads(patch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,7 @@ from ctdbpy.core.leader.cluster_lock import ClusterLock
 from ctdbpy.core.leader.control_round import Failed
 from ctdbpy.core.leader.election import Election
 from ctdbpy.core.leader.generations import latest
-from ctdbpy.core.leader.reachability import Reachability, wait_for_links
+from ctdbpy.core.leader.reachability import LOOK_AGAIN_S, Reachability, wait_for_links
 from ctdbpy.core.leader.recovery import Recovery
 from ctdbpy.core.leader.supervisor import NodeView, lmasters_of, reason_to_recover
 from ctdbpy.core.membership.returns import Returns
@@ -197,6 +197,9 @@ class LeaderLoop:
                 again_s = state.now_s
             elif wait_s > 0:
                 again_s = state.now_s + wait_s
+            elif not state.has_majority:
+                # Its lease is about to end. A map made now would look newer than that of nodes that serve.
+                again_s = state.now_s + LOOK_AGAIN_S
             elif reason and await self._remote.stop(reason):
                 again_s = state.now_s
             elif reason and (wait_s := self._remote.wait_s()) > 0:
