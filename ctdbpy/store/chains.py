@@ -23,7 +23,20 @@ from ctdbpy.store.tdb import Tdb
 _HEADER: Final = struct.Struct("=32xII20xII100x")
 _VERSION: Final = 0x2601196D
 _FEATURE_MUTEXES: Final = 1
-_OFFSET_BYTES: Final = 4
+HEADER_BYTES: Final = _HEADER.size
+OFFSET_BYTES: Final = 4
+
+
+def mutex_bytes(tdb: Tdb) -> int | None:
+    """Bytes before the second header, 0 without mutexes. None: the file's layout is not the known one."""
+    try:
+        first = _HEADER.unpack(os.pread(tdb.fileno(), HEADER_BYTES, 0))
+        version, chains, features, skipped = first
+        if version != _VERSION or chains != tdb.hash_size or features != (_FEATURE_MUTEXES if skipped else 0):
+            return None
+        return skipped if _HEADER.unpack(os.pread(tdb.fileno(), HEADER_BYTES, skipped)) == first else None
+    except (OSError, struct.error):
+        return None
 
 
 def chain_starts(tdb: Tdb) -> bytes | None:
@@ -31,16 +44,12 @@ def chain_starts(tdb: Tdb) -> bytes | None:
 
     This reads the file, not an open transaction. The result holds only while all chains are locked.
     """
-    size = tdb.hash_size * _OFFSET_BYTES
+    size, skipped = tdb.hash_size * OFFSET_BYTES, mutex_bytes(tdb)
+    if skipped is None:
+        return None
     try:
-        first = _HEADER.unpack(os.pread(tdb.fileno(), _HEADER.size, 0))
-        version, chains, features, skipped = first
-        if version != _VERSION or chains != tdb.hash_size or features != (_FEATURE_MUTEXES if skipped else 0):
-            return None
-        if _HEADER.unpack(os.pread(tdb.fileno(), _HEADER.size, skipped)) != first:
-            return None
-        starts = os.pread(tdb.fileno(), size, skipped + _HEADER.size + _OFFSET_BYTES)
-    except (OSError, struct.error):
+        starts = os.pread(tdb.fileno(), size, skipped + HEADER_BYTES + OFFSET_BYTES)
+    except OSError:
         return None
     return starts if len(starts) == size else None
 

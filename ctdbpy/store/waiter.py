@@ -21,6 +21,7 @@ from ctdbpy.errors import StoreError
 from ctdbpy.store.lifeline import die_with_parent
 from ctdbpy.store.lockwaits import Op, WaitAnswer, WaitRequest, take_request
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.whole_lock import WholeLock
 
 # Number of files kept open, or locked. The kernel releases at most 2,048 mutexes of a process that dies.
 _OPEN_MAX = 512
@@ -31,6 +32,8 @@ class Waiter:
 
     def __init__(self) -> None:
         self._open: dict[str, Tdb] = {}
+        #: By path: what locks that open file as a whole, if it needs no waiting.
+        self._whole: dict[str, WholeLock | Tdb] = {}
         self._held: dict[str, WaitRequest] = {}
 
     def answer(self, request: WaitRequest) -> WaitAnswer:
@@ -55,7 +58,10 @@ class Waiter:
             case Op.TRY_LOCKALL:
                 if request.path in self._held or len(self._held) >= _OPEN_MAX:
                     return errno.EBUSY
-                if not self._tdb(request).lockall_nonblock():
+                tdb = self._tdb(request)
+                if request.path not in self._whole:
+                    self._whole[request.path] = WholeLock.of(tdb) or tdb
+                if not self._whole[request.path].lockall_nonblock():
                     return errno.EAGAIN
                 self._held[request.path] = request
             case Op.RELEASE:
@@ -65,27 +71,33 @@ class Waiter:
                 tdb = self._open[held.path]
                 if held.op is Op.CHAIN:
                     tdb.chainunlock(held.key)
+                elif held.op is Op.TRY_LOCKALL:
+                    self._whole[held.path].unlockall()
                 else:
                     tdb.unlockall()
             case Op.FORGET:
                 if request.path in self._held:
                     return errno.EBUSY
                 if forgotten := self._open.pop(request.path, None):
-                    forgotten.close()
+                    self._close(forgotten)
         return 0
 
     def _tdb(self, request: WaitRequest) -> Tdb:
         tdb = self._open.pop(request.path, None)
         if tdb is not None and _is_replaced(tdb, request.path):
-            tdb.close()
+            self._close(tdb)
             tdb = None
         if tdb is None:
             if len(self._open) >= _OPEN_MAX:
                 # Close the file that has not been used for the longest time: used ones move to the end.
-                self._open.pop(next(path for path in self._open if path not in self._held)).close()
+                self._close(self._open.pop(next(path for path in self._open if path not in self._held)))
             tdb = Tdb.open(request.path, flags=request.tdb_flags, open_flags=os.O_RDWR)
         self._open[request.path] = tdb
         return tdb
+
+    def _close(self, tdb: Tdb) -> None:
+        self._whole.pop(tdb.path, None)
+        tdb.close()
 
 
 def _is_replaced(tdb: Tdb, path: str) -> bool:
