@@ -197,9 +197,6 @@ class LeaderLoop:
                 again_s = state.now_s
             elif wait_s > 0:
                 again_s = state.now_s + wait_s
-            elif not state.has_majority:
-                # Its lease is about to end. A map made now would look newer than that of nodes that serve.
-                again_s = state.now_s + LOOK_AGAIN_S
             elif reason and await self._remote.stop(reason):
                 again_s = state.now_s
             elif reason and (wait_s := self._remote.wait_s()) > 0:
@@ -210,6 +207,10 @@ class LeaderLoop:
             elif reason and self._remote.can_reclaim(reason):
                 await self._remote.reclaim()
                 again_s = state.now_s
+            elif not (state.has_majority or state.membership.trusted_generations):
+                # Too few nodes have told it which ones serve. Its map would look like the newest, and the
+                # next leader would forget a lost node that is still to be fenced.
+                again_s = state.now_s + LOOK_AGAIN_S
             elif reason:
                 self._recovering = True
                 self._end = Promise()
