@@ -47,7 +47,7 @@ def _still_stopping(_signum: int, _frame: FrameType | None) -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--long", action="store_true", help="also tests that take ten minutes and more")
+    parser.addoption("--long", action="store_true", help="also slow tests, and all seeds of campaigns")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -127,7 +127,12 @@ TABLE: tuple[Mutant, ...] = (
         "calls are forgotten in a recovery", mistakes.calls_are_forgotten, ("ClientsAnswered", "ComesToRest")
     ),
     Mutant("a ban never ends", mistakes.ban_never_ends, ("ComesToRest",), ("disk_full",)),
-    Mutant("a failed commit is acknowledged", mistakes.failed_commit_is_acknowledged, ("TransactionsLast",)),
+    Mutant(
+        "a failed commit is acknowledged",
+        mistakes.failed_commit_is_acknowledged,
+        ("TransactionsLast",),
+        first=3,
+    ),
     Mutant("a suspended node stays so", mistakes.suspended_for_ever, ("ComesToRest",), _NETWORK),
     Mutant(
         "addresses outlive the lease",
@@ -174,7 +179,7 @@ TABLE: tuple[Mutant, ...] = (
         ("FencedFirst",),
         ("stop_and_pause", "pause_in_recovery", "long_pause", "crash_leader_in_recovery", "revive"),
         fencing=True,
-        first=100,
+        first=104,
     ),
     Mutant(
         "fenced once is fenced for ever",
@@ -182,6 +187,7 @@ TABLE: tuple[Mutant, ...] = (
         ("FencedFirst",),
         ("pause_in_recovery", "revive"),
         fencing=True,
+        first=5,
     ),
     Mutant(
         "an error is taken for a yes",
@@ -189,6 +195,7 @@ TABLE: tuple[Mutant, ...] = (
         ("FencedFirst",),
         ("pause_in_recovery", "revive"),
         fencing=True,
+        first=5,
     ),
     Mutant(
         "who is lost in a recovery is passed over",
@@ -196,7 +203,7 @@ TABLE: tuple[Mutant, ...] = (
         ("FencedFirst",),
         ("stop_and_pause", "revive"),
         fencing=True,
-        first=50,
+        first=60,
     ),
     Mutant(
         "a leader that was paused fences",
@@ -212,7 +219,7 @@ TABLE: tuple[Mutant, ...] = (
         ("NoLateFence",),
         ("pause_in_recovery", "revive"),
         fencing=True,
-        first=10,
+        first=18,
     ),
     Mutant(
         "a watchdog is always fed",

@@ -16,8 +16,10 @@ from ctdbpy.sim.cluster import HARMLESS, Cluster, run
 from ctdbpy.sim.faults import FAULTS, FENCING_FAULTS, RARE_FAULTS
 from ctdbpy.sim.scenarios import play
 
-#: For more seeds: CTDBPY_SEEDS=1000 ./dev test simulation
+#: For more seeds: CTDBPY_SEEDS=1000 ./dev test simulation --long
 SEEDS = int(os.environ.get("CTDBPY_SEEDS", "40"))
+#: Without --long, only every third seed of a series is run.
+STRIDE = 3
 #: (nodes, seed) of runs that once found a mistake, in the code or in the simulation.
 FOUND = [
     (2, 14),
@@ -52,6 +54,8 @@ FOUND_BY_CAMPAIGNS = [
     (2, 7014912),
     (5, 7016797),
 ]
+#: The same, from mixed runs.
+FOUND_MIXED = [122, 720]
 #: The same, from runs in which nodes had wrong cluster locks at times.
 FOUND_WITH_ODD_LOCKS = [
     runs.Wanted(9000036, 3, CAMPAIGN_FAULTS, fencing=True, odd_locks=True),
@@ -69,44 +73,52 @@ FOUND_WITH_FENCING = [
 ]
 
 
+@pytest.fixture
+def share(request: pytest.FixtureRequest) -> slice:
+    """The part of each series of seeds that this run tries."""
+    return slice(None, None, 1 if request.config.getoption("--long") else STRIDE)
+
+
 def _replay(wanted: runs.Wanted) -> None:
     result = runs.one(wanted)
     assert not result.failure, f"{result.failure}\nreplay: {wanted.command}"
 
 
 @pytest.mark.parametrize("block", range(4))
-def test_three_nodes_lose_nothing(block: int) -> None:
-    for seed in range(1 + block, 1 + SEEDS, 4):
+def test_three_nodes_lose_nothing(block: int, share: slice) -> None:
+    for seed in range(1 + block, 1 + SEEDS, 4)[share]:
         _replay(runs.Wanted(seed, 3))
 
 
 @pytest.mark.parametrize("nodes", [2, 5, 9])
-def test_clusters_of_other_sizes_lose_nothing(nodes: int) -> None:
-    for seed in range(2000, 2000 + max(2, SEEDS // 10)):
+def test_clusters_of_other_sizes_lose_nothing(nodes: int, share: slice) -> None:
+    for seed in range(2000, 2000 + max(2, SEEDS // 10))[share]:
         _replay(runs.Wanted(seed, nodes))
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
-def test_clusters_with_addresses_have_each_in_one_place(nodes: int) -> None:
-    for seed in range(3000, 3000 + max(2, SEEDS // 10)):
+def test_clusters_with_addresses_have_each_in_one_place(nodes: int, share: slice) -> None:
+    for seed in range(3000, 3000 + max(2, SEEDS // 10))[share]:
         _replay(runs.Wanted(seed, nodes, addresses=6))
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
-def test_clusters_with_a_fence_command_never_continue_beside_a_lost_node(nodes: int) -> None:
-    for seed in range(4000, 4000 + max(4, SEEDS // 5)):
+def test_clusters_with_a_fence_command_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
+    for seed in range(4000, 4000 + max(4, SEEDS // 5))[share]:
         _replay(runs.Wanted(seed, nodes, addresses=6 if seed % 4 == 0 else 0, fencing=True))
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
-def test_clusters_with_watchdogs_never_continue_beside_a_lost_node(nodes: int) -> None:
-    for seed in range(7000, 7000 + max(4, SEEDS // 5)):
+def test_clusters_with_watchdogs_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
+    for seed in range(7000, 7000 + max(4, SEEDS // 5))[share]:
         _replay(runs.Wanted(seed, nodes, addresses=6 if seed % 4 == 0 else 0, watchdogs=True))
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
-def test_clusters_with_a_shared_disk_never_continue_beside_a_node_that_serves(nodes: int) -> None:
-    for seed in range(8000, 8000 + max(4, SEEDS // 5)):
+def test_clusters_with_a_shared_disk_never_continue_beside_a_node_that_serves(
+    nodes: int, share: slice
+) -> None:
+    for seed in range(8000, 8000 + max(4, SEEDS // 5))[share]:
         addresses = 6 if seed % 4 == 0 else 0
         _replay(runs.Wanted(seed, nodes, addresses=addresses, fencing=seed % 5 > 0, disks=True))
 
@@ -122,22 +134,32 @@ def test_a_node_that_is_cut_off_is_asked_and_not_shot(who: str) -> None:
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
-def test_nothing_is_lost_where_nodes_are_only_stopped(nodes: int) -> None:
-    for seed in range(6000, 6000 + max(3, SEEDS // 8)):
+def test_nothing_is_lost_where_nodes_are_only_stopped(nodes: int, share: slice) -> None:
+    for seed in range(6000, 6000 + max(3, SEEDS // 8))[share]:
         _replay(runs.Wanted(seed, nodes, only=("recover", "revive", "slow", "stop")))
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
-def test_nothing_is_lost_where_nodes_are_only_shut_down(nodes: int) -> None:
+def test_nothing_is_lost_where_nodes_are_only_shut_down(nodes: int, share: slice) -> None:
     assert {"leave", "revive"} <= HARMLESS
-    for seed in range(6500, 6500 + max(3, SEEDS // 8)):
+    for seed in range(6500, 6500 + max(3, SEEDS // 8))[share]:
         _replay(runs.Wanted(seed, nodes, only=("leave", "revive")))
 
 
 @pytest.mark.parametrize("nodes", [2, 3])
-def test_clusters_that_grow_and_shrink_have_one_side_that_serves(nodes: int) -> None:
-    for seed in range(5000, 5000 + max(3, SEEDS // 10)):
+def test_clusters_that_grow_and_shrink_have_one_side_that_serves(nodes: int, share: slice) -> None:
+    for seed in range(5000, 5000 + max(3, SEEDS // 10))[share]:
         _replay(runs.Wanted(seed, nodes, fencing=nodes > 2, resizing=True))
+
+
+def test_clusters_of_all_kinds_survive_everyday_troubles(share: slice) -> None:
+    for seed in range(1, 1 + SEEDS)[share]:
+        _replay(runs.mixed(seed, CAMPAIGN_FAULTS))
+
+
+@pytest.mark.parametrize("seed", FOUND_MIXED)
+def test_mixed_runs_that_found_a_mistake_pass(seed: int) -> None:
+    _replay(runs.mixed(seed, CAMPAIGN_FAULTS))
 
 
 @pytest.mark.parametrize(("nodes", "seed"), FOUND)
@@ -171,20 +193,20 @@ def test_each_fault_alone_loses_nothing(fault: str) -> None:
 
 
 @pytest.mark.parametrize("fault", [name for name, _ in (*FENCING_FAULTS, *FAULTS) if "pause" in name])
-def test_no_cluster_continues_beside_a_paused_host_before_it_is_fenced(fault: str) -> None:
-    for seed in (1, 2, 3):
+def test_no_cluster_continues_beside_a_paused_host_before_it_is_fenced(fault: str, share: slice) -> None:
+    for seed in (1, 2, 3)[share]:
         _replay(runs.Wanted(seed, 3, 8, (fault, "revive"), fencing=True))
 
 
 @pytest.mark.parametrize("bad", KINDS)
-def test_one_bad_node_does_not_keep_the_others_from_serving(bad: str) -> None:
-    for seed, nodes in ((1, 3), (2, 5)):
+def test_one_bad_node_does_not_keep_the_others_from_serving(bad: str, share: slice) -> None:
+    for seed, nodes in ((1, 3), (2, 5))[share]:
         _replay(runs.Wanted(seed, nodes, bad=bad))
 
 
 @pytest.mark.parametrize("nodes", [2, 3])
-def test_clocks_that_jump_between_faults_bring_no_old_record_back(nodes: int) -> None:
-    for seed in range(1, 1 + max(3, SEEDS // 10)):
+def test_clocks_that_jump_between_faults_bring_no_old_record_back(nodes: int, share: slice) -> None:
+    for seed in range(1, 1 + max(3, SEEDS // 10))[share]:
         _replay(runs.Wanted(seed, nodes, only=("clock_jump", "isolate", "restart", "recover", "revive")))
 
 
@@ -213,6 +235,7 @@ def test_sixteen_nodes_become_stable() -> None:
     assert cluster.changes > 100
 
 
+@pytest.mark.long
 @pytest.mark.timeout(400)
 def test_sixty_four_nodes_become_stable_after_a_partition() -> None:
     cluster = Cluster(6, nodes=64)

@@ -15,7 +15,7 @@ from ctdbpy.store import jobs, sessions
 from ctdbpy.store.jobs import Database, Kind, Plain
 from ctdbpy.store.lockwaits import Op
 from ctdbpy.store.tdb import Tdb
-from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
+from ctdbpy.wire.records import EMPTY_COPY, RecBuffer, RecData, RecordHeader
 from tests.unit.store.conftest import LIMIT_S, MUTEX, PERSISTENT, WaiterProcess, WorkerProcess
 
 DB_ID = 0x1234
@@ -114,7 +114,7 @@ def test_a_freeze_waits_for_clients_and_can_be_stopped(tdb: Tdb, worker: WorkerP
     assert worker.answer() == jobs.Answer(freezing, errno.ECANCELED, True)
     freezing = worker.send(database(tdb), Plain(Kind.FREEZE))
     tdb.chainunlock(b"key")
-    assert worker.answer() == jobs.Answer(freezing, 0, True)
+    assert worker.answer() == jobs.Answer(freezing, 0, True, EMPTY_COPY * database(tdb).is_volatile)
     assert not tdb.chainlock_nonblock(b"key")
 
 
@@ -128,7 +128,7 @@ def test_a_freeze_that_waits_delays_only_its_own_database(
     for kind in (Kind.FREEZE, Kind.BEGIN, Kind.WIPE, Kind.COMMIT, Kind.THAW):
         assert worker.run(other, Plain(kind))[1].status == 0
     tdb.chainunlock(b"key")
-    assert worker.answer() == jobs.Answer(freezing, 0, True)
+    assert worker.answer() == jobs.Answer(freezing, 0, True, EMPTY_COPY * database(tdb).is_volatile)
     assert worker.answer().job_id == counting
 
 
