@@ -54,6 +54,7 @@ async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGe
                 "the cluster has changed meanwhile"
                 if after[:2] != before[:2]
                 else "a traverse on this node has reached TraverseTimeout; read faster, or raise that tunable"
+                ". The nodes' logs say if a file could not be read"
             )
             raise Incomplete(f"cannot tell all records of '{database}': {why}")
 

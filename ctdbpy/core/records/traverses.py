@@ -62,6 +62,7 @@ class Traverses:
         self._asked: dict[int, _Asked] = {}
         self._served: dict[tuple[int, int], _Served] = {}
         self._last_id = 0
+        #: Traverses that timed out or failed. Only by this number can a client tell them from whole ones.
         self.timeouts = 0
 
     def begin(self) -> None:
@@ -172,8 +173,8 @@ class Traverses:
             state.records.send_traverse(wanted.pnn, wanted.reqid, part, False)
 
         def ended() -> None:
-            if self._served.pop(key, None) is not None:
-                self._complain(database, job.ended.result())
+            # Without the end marker, the node that asks reaches its time limit, and so knows of a failure.
+            if self._served.pop(key, None) is not None and self._is_whole(database, job.ended.result()):
                 state.records.send_traverse(wanted.pnn, wanted.reqid, b"", True)
 
         parameters = self._parameters(database, wanted.reqid, with_empty)
@@ -215,7 +216,7 @@ class Traverses:
         def ended() -> None:
             if asked.traverse_id in self._asked:
                 asked.job = None
-                self._complain(asked.database, job.ended.result())
+                self.timeouts += not self._is_whole(asked.database, job.ended.result())
                 asked.remaining.discard(self._state.pnn)
                 self._finish_if_done(asked)
 
@@ -228,9 +229,10 @@ class Traverses:
         dmaster = self._state.pnn if database.is_volatile else _ANY_DMASTER
         return _PARAMETERS.pack(reqid, dmaster, with_empty)
 
-    def _complain(self, database: Database, outcome: Outcome) -> None:
+    def _is_whole(self, database: Database, outcome: Outcome) -> bool:
         if not outcome.is_good:
             self._state.log(LogLevel.ERROR, f"traverse of {database.name!r} is not complete: {outcome.error}")
+        return outcome.is_good
 
     def _finish_if_done(self, asked: _Asked) -> None:
         if not asked.remaining and asked.traverse_id in self._asked:

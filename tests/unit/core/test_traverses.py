@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import struct
 
-from ctdbpy.core.effects import HoldJob, SendControl, SendMessage, StopJob
+from ctdbpy.core.effects import HoldJob, JobKind, SendControl, SendMessage, StopJob
 from ctdbpy.core.inputs import (
     ClientBehind,
     LinkDown,
@@ -211,3 +211,15 @@ def test_another_nodes_traverse_can_be_killed() -> None:
     assert of_kind(harness.give(LinkDown(1, "reset")), StopJob)
     harness.release_jobs()
     assert not harness.records.to_nodes
+
+
+def test_a_file_that_cannot_be_read_does_not_pass_for_a_whole_traverse(monkeypatch):
+    harness, db_id = two_nodes()
+    harness.workers.failing.add(JobKind.TRAVERSE)
+    harness.send(harness.connect(), Control.TRAVERSE_START, TraverseStart(db_id, 7, SRVID).pack())
+    assert harness.node.components.traverses.timeouts == 1
+    sent = []
+    monkeypatch.setattr(harness.records, "send_traverse", lambda *what: sent.append(what))
+    harness.give(from_node(1, Control.TRAVERSE_ALL, TraverseAll(db_id, 9, 1, 3, SRVID).pack()))
+    assert harness.workers.seen[-1].kind is JobKind.TRAVERSE
+    assert not sent
