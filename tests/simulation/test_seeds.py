@@ -194,13 +194,13 @@ def test_each_fault_alone_loses_nothing(fault: str) -> None:
 
 @pytest.mark.parametrize("fault", [name for name, _ in (*FENCING_FAULTS, *FAULTS) if "pause" in name])
 def test_no_cluster_continues_beside_a_paused_host_before_it_is_fenced(fault: str, share: slice) -> None:
-    for seed in (1, 2, 3)[share]:
+    for seed in range(1, 4)[share]:
         _replay(runs.Wanted(seed, 3, 8, (fault, "revive"), fencing=True))
 
 
 @pytest.mark.parametrize("bad", KINDS)
 def test_one_bad_node_does_not_keep_the_others_from_serving(bad: str, share: slice) -> None:
-    for seed, nodes in ((1, 3), (2, 5))[share]:
+    for seed, nodes in [(1, 3), (2, 5)][share]:
         _replay(runs.Wanted(seed, nodes, bad=bad))
 
 
