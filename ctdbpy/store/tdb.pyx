@@ -442,19 +442,6 @@ cdef class Tdb:
         """
         self.run(libtdb.tdb_transaction_start, "start a transaction on", frozen)
 
-    def transaction_start_nonblock(self):
-        """Start a transaction; False if another process has one. Raises StoreError."""
-        cdef tdb_context *ctx = self.handle()
-        cdef int status
-        with nogil:
-            clear_errno()
-            status = libtdb.tdb_transaction_start_nonblock(ctx)
-        if status == 0:
-            return True
-        if libtdb.tdb_error(ctx) == libtdb.TDB_ERR_NOLOCK or errno in _BUSY:
-            return False
-        raise self.failure("start a transaction on")
-
     def transaction_prepare(self):
         """Write the recovery area to disk, so that `transaction_commit` fails only if the disk does."""
         self.run(libtdb.tdb_transaction_prepare_commit, "prepare the transaction on")

@@ -187,7 +187,7 @@ def test_a_transaction_commits_all_changes_or_none(tdb: Tdb) -> None:
         tdb.delete(b"b")
         raise RuntimeError
     assert sorted(tdb.traverse()) == [(b"a", b"1"), (b"b", b"1")]
-    assert tdb.transaction_start_nonblock()
+    tdb.transaction_start()
     tdb.store(b"a", b"3")
     tdb.transaction_prepare()
     tdb.transaction_commit()
