@@ -244,6 +244,11 @@ class RsnRises(Checker):
     def __init__(self, history: History) -> None:
         super().__init__(history)
         self._last: dict[tuple[int, bytes], tuple[int, int, int]] = {}
+        #: Records that were lost with a remote node. If no other node had data, vacuuming deletes them.
+        self._lost: set[tuple[int, bytes]] = set()
+
+    def shut_out(self, node: SimNode) -> None:
+        self._lost |= {record for record, last in self._last.items() if last[2] == node.pnn}
 
     def changed(self, change: Change) -> None:
         if change.node.pnn in self.history.shut_out:
@@ -252,7 +257,9 @@ class RsnRises(Checker):
         last = self._last.get((change.db_id, change.key))
         rsn = change.header.rsn
         self._last[change.db_id, change.key] = (generation, rsn, change.node.pnn)
-        if last is None or last[0] != generation:
+        is_new = change.counter == 1 and (change.db_id, change.key) in self._lost
+        self._lost.discard((change.db_id, change.key))
+        if last is None or last[0] != generation or is_new:
             return
         if rsn < last[1] or (rsn == last[1] and change.node.pnn != last[2]):
             raise self.fail(
