@@ -11,6 +11,7 @@ Source: docs/decisions/011.
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import replace
 from typing import Final
 
 from ctdbpy.core.leader.cluster_lock import ClusterLock
@@ -110,11 +111,13 @@ class Agreeing:
 
         No newer one exists if enough nodes are connected for the old rule.
         """
-        newest = self._state.agreement
-        for pnn in self._ours():
-            known = parse_agreement(self._state.profiles[pnn].get("agreement"))
-            if known is not None and known.number > newest.number:
-                newest = known
+        texts = (self._state.profiles[pnn].get("agreement") for pnn in self._ours())
+        known = [self._state.agreement, *filter(None, map(parse_agreement, texts))]
+        newest = max(known, key=lambda each: each.number)
+        if newest.number and any(each.number == newest.number and each != newest for each in known):
+            # A new node has led while the old ones were off. No node takes another agreement with the same
+            # number, so one of the two gets the next.
+            return replace(newest, number=newest.number + 1)
         return newest
 
     def _lacking(self, agreement: Agreement) -> list[int]:

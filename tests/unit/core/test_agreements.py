@@ -159,6 +159,16 @@ def test_a_change_that_a_death_interrupted_is_finished_by_the_next_leader() -> N
     assert agreements(cluster) == {"7 none 0-2"}
 
 
+def test_two_agreements_with_one_number_become_one() -> None:
+    cluster = running()
+    cluster.kill(0)
+    cluster.nodes[0].agreement = "1 majority 0-1"
+    cluster.restart(0)
+    cluster.advance(10)
+    agree(cluster, 0, 1, 2)
+    assert agreements(cluster) == {"2 majority 0-2"}
+
+
 def test_only_the_leader_changes_an_agreement() -> None:
     cluster = running()
     text = Str0.pack("9 none 0-2")
