@@ -89,8 +89,8 @@ class Agreeing:
         state = self._state
         nodes = self._lacking(agreement)
         await asking.all(nodes, Control.AGREE, Str0.pack(agreement.text))
-        for pnn in nodes:
-            # The node reports this itself, but only a moment later.
+        for pnn in state.profiles.keys() & nodes:
+            # The node reports this itself, but only a moment later. It has no profile if it is lost by now.
             state.profiles[pnn] = state.profiles[pnn].changed(agreement=agreement.text)
 
     # -- facts --------------------------------------------------------------------------------------
