@@ -294,6 +294,10 @@ def test_after_a_server_crash_another_node_is_the_lock_node(nfs: NfsCluster, hel
 def test_without_a_lock_node_locks_move_with_their_address(nfs: NfsCluster, held: Held) -> None:
     for host in nfs.lab.nodes:
         nfs.cluster.tool(host, "event", "script", "disable", "legacy", "61.nlm-forward")
+    nfs.cluster.wait_healthy()
+    # This returns after the events that were under way. They still have the script, which makes the table.
+    nfs.cluster.tool(held.b, "ipreallocate")
+    for host in nfs.lab.nodes:
         nfs.lab.run(host, ["nft", "delete", "table", "inet", "ctdb_nlm"], timeout_s=LIMIT_S)
         nfs.lab.run(host, ["conntrack", "-F"], timeout_s=LIMIT_S)
     nfs.cluster.wait_healthy()
