@@ -176,9 +176,6 @@ def main() -> None:
         # Where the kernel shares processors by session, niceness counts only within one.
         os.setsid()
         Path("/proc/self/autogroup").write_text(str(_NICENESS), encoding="ascii")
-    with contextlib.suppress(OSError):
-        # Daemons have the lowest niceness, and many of them may start at once.
-        os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
     random = Random()
     distance = _read_distance(sys.stdin.buffer)
     if distance is None:
