@@ -155,7 +155,6 @@ cdef class Heartbeats:
                            int64_t unguarded_us) noexcept nogil
     cdef void c_set_far(self, const uint32_t *rows, uint32_t count) noexcept nogil
     cdef int64_t far_interval_us(self, const Peer *peer) noexcept nogil
-    cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil
     cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil
     cdef int64_t extra_beat_us(self, const Peer *peer) noexcept nogil
     cdef void c_guarded(self, uint32_t pnn) noexcept nogil

@@ -455,18 +455,8 @@ cdef class Heartbeats:
 
     cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil:
         """When a node counts as silent, unless it is heard again."""
-        return max(peer.heard_us + self.patience(now_us) + self.allowance_us(peer), peer.promised_us,
+        return max(peer.heard_us + self.patience(now_us) + peer.extra_us, peer.promised_us,
                    self.resumed_us + 2 * self.interval_us)
-
-    cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil:
-        """How much longer than others a node at another site may be silent. Its leases are as much longer.
-
-        Within a site, the last confirmation is up to two intervals old. Over the line, it is a round trip and two
-        shorter intervals old. The node gets the difference, so both outlast the same gap in the network. With
-        a limit below 5 that gap is too short for a line that loses packets, and less is taken off.
-        """
-        cdef int64_t intervals = min(max(<int64_t>self.limit - 3, 0), 2)
-        return max(peer.extra_us - intervals * max(self.interval_us - self.far_interval_us(peer), 0), 0)
 
     cdef void look_at(self, uint32_t pnn, int64_t now_us) noexcept nogil:
         """Check whether a node has become silent, or was never heard although it is linked."""
@@ -598,10 +588,10 @@ cdef class Heartbeats:
         datagram.sender = <uint16_t>self.pnn
         datagram.target = <uint16_t>pnn
         if not peer.is_unleased:
-            datagram.lease_ms = <uint32_t>((self.interval_us * (self.limit - 1) + self.allowance_us(peer)) // 1000)
+            datagram.lease_ms = <uint32_t>((self.interval_us * (self.limit - 1) + peer.extra_us) // 1000)
             if peer.extra_us != 0:
-                # The allowance may shrink while this lease lasts.
-                peer.promised_us = max(peer.promised_us, peer.heard_us + self.patience_us + self.allowance_us(peer))
+                # The round trip may shrink while this lease lasts.
+                peer.promised_us = max(peer.promised_us, peer.heard_us + self.patience_us + peer.extra_us)
         datagram.boot = self.boot
         datagram.sequence = peer.sent
         datagram.generation = self.generation

@@ -204,7 +204,8 @@ def test_records_are_back_soon_after_a_cut(
     for pnn in (2, 0, 2, 1, 2):
         askers[pnn].fetch_s(key)
     cluster.network.cut_line()
-    assert askers[0].fetch_s(key) < 0.72
+    # Half a round trip, a lease and an interval: docs/decisions/020.
+    assert askers[0].fetch_s(key) < 0.88
     assert cluster.nodes[0].node.state.generation in before
 
 

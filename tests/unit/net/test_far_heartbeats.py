@@ -29,9 +29,9 @@ def test_a_remote_lease_outlasts_loss_and_short_gaps(round_trip_ms: int) -> None
         net.run(S)
         net.loss = 0.0
         net.run(S + 7 * MS)
-        net.loss = 1.0
-        net.run(180 * MS)
-        net.loss = 0.0
+        net.cut = {(0, 1), (1, 0)}
+        net.run(300 * MS)
+        net.cut = set()
         net.run(S)
     assert net.events == [[], []]
 
