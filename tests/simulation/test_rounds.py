@@ -23,6 +23,8 @@ def round_trips(nodes: int) -> int:
     cluster.ask_to_recover(cluster.nodes[0])
     cluster.world.run(0.1)
     cluster.come_to_rest()
+    # All nodes serve before the last round has ended.
+    cluster.world.run(4 * ONE_WAY_S)
     (took_s,) = re.findall(r"recovery done in ([0-9.]+) s", "\n".join(cluster.world.trace[before:]))
     return round(float(took_s) / (2 * ONE_WAY_S))
 
