@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.cache.control import socket_of
+from ctdbpy.errors import LabError
 from ctdbpy.lab import HostProcess, Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from tests.cluster.nfs_stage import ROOT, for_this_release
@@ -142,12 +143,19 @@ class Stage:
 
     def wait_for(self, field: str, value: float, host: str = OFFICE) -> None:
         """Wait until the status has this value."""
-        wait_until(
-            f"{field} is {value}",
-            lambda: self.status(host=host)[field] == value,
-            timeout_s=LIMIT_S,
-            pause_s=0.1,
-        )
+        try:
+            wait_until(
+                f"{field} is {value}",
+                lambda: self.status(host=host)[field] == value,
+                timeout_s=LIMIT_S,
+                pause_s=0.1,
+            )
+        except LabError as error:
+            error.add_note(f"The cache's status: {self.status(host=host)}")
+            for node in self.lab.nodes:
+                for log in self.lab.path(node, "/var/log").glob("ctdbpy.api.*.log"):
+                    error.add_note(f"{log.name} of '{node}' ends:\n{log.read_text()[-2000:]}")
+            raise
 
     def run(self, program: str, *arguments: str, timeout_s: float = LIMIT_S, host: str = OFFICE) -> Any:
         """Run a Python program in the mounted directory. Returns its output, read as JSON."""
