@@ -139,7 +139,7 @@ def _fence_secrets(configuration: Configuration) -> Iterator[str]:
 
 
 def _of_scripts(paths: Paths, file: Path | None) -> Iterator[Finding]:
-    """Warn if this host runs no event script, and about enabled ones whose package was removed."""
+    """Warn if no event script is enabled, or if the file of an enabled one is missing."""
     if file is not None and not file.is_dir():
         return
     # Imported here because it imports asyncio, which takes a while.

@@ -19,7 +19,7 @@ def run_forked(main: Callable[[], int], limit_s: float) -> tuple[bytes, bytes]:
     """
     sys.stdout.flush()
     sys.stderr.flush()
-    # Files in memory: they work on a host whose disks are full.
+    # These files are in memory, so a full disk does not matter.
     with open(os.memfd_create("out"), "rb") as out, open(os.memfd_create("errors"), "rb") as errors:
         pid = os.fork()
         if pid == 0:

@@ -2,9 +2,9 @@
 """Nodes that leave and return repeatedly have to wait before they are taken back, longer each time.
 
 Each departure and return costs all other nodes two recoveries, and moves addresses twice. So only the first
-return is immediate. Before each later one, the node's link has to stay up for some time. The same holds for a
-node that makes the recovery fail in which it joins, and for a member whose disk is full. A waiting node is
-banned: it has no addresses, but still counts as a witness for the quorum.
+return is immediate. Before each later one, the node's link has to stay up for some time. A joining node also
+waits if it makes the recovery fail. So does a member with a full disk. A waiting node is banned: it has no
+addresses, but still counts as a witness for the quorum.
 """
 
 from __future__ import annotations
