@@ -31,9 +31,10 @@ def _run(event: str, *args: str, timeout_s: int = 20) -> list[str]:
 
 
 #: Each event that the daemon runs by itself cancels a `monitor`, so this one is run until it has ended.
+#: Only the output of the last run is kept: the tool reports a cancelled run on both of its outputs.
 _MONITOR = (
-    "while said=$(ctdb event run 30 legacy monitor); status=$?; echo $said | grep -q cancelled; do :; done; "
-    'printf %s "$said"; exit $status'
+    "while ctdb event run 30 legacy monitor >/tmp/said 2>/tmp/errors; status=$?; "
+    "grep -q cancelled /tmp/said; do :; done; cat /tmp/said; cat /tmp/errors >&2; exit $status"
 )
 
 CONVERSATIONS = {
