@@ -82,9 +82,11 @@ def take_precedence() -> Outcome:
     except OSError as error:
         advice = f"set LimitNICE={NICE} in the service or run as root"
         return Outcome(False, f"cannot take nice value {NICE}: {error.strerror} ({advice})")
-    with suppress(OSError):
-        # If the kernel groups processes by session, the group needs the nice value as well.
-        Path("/proc/self/autogroup").write_text(str(NICE))
+    # If the kernel groups processes by session, the group needs the nice value as well. But not the session
+    # of another program: an administrator's shell would keep that value, for all that it starts.
+    if os.getsid(0) == os.getpid():
+        with suppress(OSError):
+            Path("/proc/self/autogroup").write_text(str(NICE))
     return Outcome(True, f"nice value {NICE} taken")
 
 

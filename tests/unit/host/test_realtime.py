@@ -110,6 +110,19 @@ print(json.dumps([outcome.done, outcome.text, os.sched_getscheduler(0), nice, in
     assert (policy, nice, child) == (os.SCHED_OTHER | os.SCHED_RESET_ON_FORK, -20, 0)
 
 
+@pytest.mark.skipif(not os.path.exists("/proc/self/autogroup"), reason="this kernel does not group sessions")
+@pytest.mark.parametrize(("leads_session", "nice"), [(True, -20), (False, 0)])
+def test_only_a_session_of_its_own_gets_precedence(leads_session: bool, nice: int) -> None:
+    body = f"""
+os.setsid()
+if not {leads_session} and os.fork():
+    sys.exit(os.wait()[1])
+take_precedence()
+print(Path("/proc/self/autogroup").read_text().split()[-1])
+"""
+    assert in_process(body) == nice
+
+
 def test_without_the_right_to_precedence_the_reason_names_the_setting() -> None:
     done, text, nice = in_process(
         """
