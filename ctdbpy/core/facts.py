@@ -54,7 +54,7 @@ class SiteFacts:
     #: A generation, and the nodes that were shut out of it. Their volatile copies of it do not count.
     shut_out: tuple[int, frozenset[int]] = (INVALID_GENERATION, frozenset())
     #: By pnn, from `membership.distances`: the round trip, and how much longer than other nodes that node may
-    #: be silent.
+    #: be silent at most.
     round_trip_s: dict[int, float] = field(default_factory=dict)
     extra_s: dict[int, float] = field(default_factory=dict)
     #: On the leader, from `leader.remote_nodes`: remote nodes that get leases. By pnn: when the last lease

@@ -68,6 +68,9 @@ cdef struct Peer:
     int64_t confirmed_us
     int64_t asked_us
     int64_t lease_us
+    # It is at another site, and its confirmations have come on time lately. If not: from when that can be so.
+    cbool is_steady
+    int64_t steady_from_us
     # -- what was sent to it
     # It is at another site, and may use a lease from this node until an interval before this time.
     int64_t promised_us
@@ -155,6 +158,8 @@ cdef class Heartbeats:
                            int64_t unguarded_us) noexcept nogil
     cdef void c_set_far(self, const uint32_t *rows, uint32_t count) noexcept nogil
     cdef int64_t far_interval_us(self, const Peer *peer) noexcept nogil
+    cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil
+    cdef void judge_line(self, Peer *peer) noexcept nogil
     cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil
     cdef int64_t extra_beat_us(self, const Peer *peer) noexcept nogil
     cdef void c_guarded(self, uint32_t pnn) noexcept nogil

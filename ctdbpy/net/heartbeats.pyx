@@ -88,6 +88,9 @@ cdef enum:
     # A node at another site gets this many heartbeats in an interval. Its lease is then renewed sooner, and
     # outlasts many lost datagrams.
     FAR_BEATS = 5
+    # A line to another site counts as steady this long after its first confirmation, and after a late one.
+    NEW_LINE_US = 10000000
+    UNSTEADY_US = 600000000
 
 cdef int64_t NEVER_US = 0x7FFFFFFFFFFFFFFF
 cdef int64_t AGE_NEVER = 0xFFFFFFFF
@@ -455,8 +458,18 @@ cdef class Heartbeats:
 
     cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil:
         """When a node counts as silent, unless it is heard again."""
-        return max(peer.heard_us + self.patience(now_us) + peer.extra_us, peer.promised_us,
+        return max(peer.heard_us + self.patience(now_us) + self.allowance_us(peer), peer.promised_us,
                    self.resumed_us + 2 * self.interval_us)
+
+    cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil:
+        """How much longer than others a node at another site may be silent. Its leases are as much longer.
+
+        That is a round trip. But heartbeats cross the line more often, so such a lease outlasts a longer gap
+        than one within a site. A steady line does not need that, and its cut is noticed sooner without it.
+        With a limit below 5, less is taken off: the lease still has to outlast lost packets.
+        """
+        cdef int64_t intervals = min(max(<int64_t>self.limit - 3, 0), 2) if peer.is_steady else 0
+        return max(peer.extra_us - intervals * max(self.interval_us - self.far_interval_us(peer), 0), 0)
 
     cdef void look_at(self, uint32_t pnn, int64_t now_us) noexcept nogil:
         """Check whether a node has become silent, or was never heard although it is linked."""
@@ -588,10 +601,10 @@ cdef class Heartbeats:
         datagram.sender = <uint16_t>self.pnn
         datagram.target = <uint16_t>pnn
         if not peer.is_unleased:
-            datagram.lease_ms = <uint32_t>((self.interval_us * (self.limit - 1) + peer.extra_us) // 1000)
+            datagram.lease_ms = <uint32_t>((self.interval_us * (self.limit - 1) + self.allowance_us(peer)) // 1000)
             if peer.extra_us != 0:
-                # The round trip may shrink while this lease lasts.
-                peer.promised_us = max(peer.promised_us, peer.heard_us + self.patience_us + peer.extra_us)
+                # The allowance may shrink while this lease lasts.
+                peer.promised_us = max(peer.promised_us, peer.heard_us + self.patience_us + self.allowance_us(peer))
         datagram.boot = self.boot
         datagram.sequence = peer.sent
         datagram.generation = self.generation
@@ -765,10 +778,25 @@ cdef class Heartbeats:
             return
         sent_us = peer.sent_us[datagram.echo % RING]
         if sent_us >= peer.confirmed_us:
+            if peer.extra_us != 0:
+                self.judge_line(peer)
             peer.confirmed_us = sent_us
             peer.is_asked = False
             promised_us = <int64_t>min(datagram.lease_ms, <uint32_t>PROMISE_MS_MAX) * 1000
             peer.lease_us = max(peer.lease_us, sent_us + promised_us)
+
+    cdef void judge_line(self, Peer *peer) noexcept nogil:
+        """A node at another site confirms a heartbeat: note whether that is more than an interval late.
+
+        A gap in either direction shows here, and so does a pause of either host. A gap that has ended the link
+        does not count: no lease would have outlasted it.
+        """
+        cdef int64_t due_us = peer.confirmed_us + peer.extra_us + 2 * self.far_interval_us(peer)
+        if peer.steady_from_us == 0:
+            peer.steady_from_us = self.now_us + NEW_LINE_US
+        elif 0 < peer.linked_us <= peer.confirmed_us and self.now_us > due_us + self.interval_us:
+            peer.steady_from_us = self.now_us + UNSTEADY_US
+        peer.is_steady = self.now_us >= peer.steady_from_us
 
     # -- the lease --------------------------------------------------------------------------
 

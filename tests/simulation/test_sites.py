@@ -201,11 +201,13 @@ def test_records_are_back_soon_after_a_cut(
         monkeypatch.delattr(Reclaims, "_search")
     cluster, key = working(), b"k" * key_bytes
     before, askers = generations(cluster), [Asker(cluster, pnn) for pnn in range(3)]
+    # Now the line counts as steady.
+    cluster.world.run(10.0)
     for pnn in (2, 0, 2, 1, 2):
         askers[pnn].fetch_s(key)
     cluster.network.cut_line()
     # Half a round trip, a lease and an interval: docs/decisions/020.
-    assert askers[0].fetch_s(key) < 0.88
+    assert askers[0].fetch_s(key) < 0.72
     assert cluster.nodes[0].node.state.generation in before
 
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Measures the round trip to remote nodes, so that they get more time before they count as lost.
 
-The confirmation of a heartbeat comes back after a round trip, so a lease is longer by that much. Nodes
+The confirmation of a heartbeat comes back after a round trip, so a lease is longer by up to that much. Nodes
 of the main site do not measure each other: their time limits are the same as without sites.
 """
 
