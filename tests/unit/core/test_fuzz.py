@@ -50,6 +50,10 @@ DB_IDS = tuple(db_id_of(name) for name in NAMES)
 SLOW = {Control.DB_ATTACH, Control.DB_ATTACH_PERSISTENT, Control.DB_ATTACH_REPLICATED, Control.TRANS3_COMMIT}
 #: Answered when other processes of the host have answered, which are not here.
 ASKING = {Control.GET_SCRIPTS, Control.CHECK_FENCE}
+#: Seconds for which a control may wait for news before it is answered.
+WAITS_S: dict[int, float] = {Control.GET_EVENTS: 10.0}
+#: GET_EVENTS for an event that never comes.
+NO_NEWS = (Control.GET_EVENTS, b"\xff" * 12)
 
 words = st.sampled_from((0, 1, 2, 5, 7, 1000, 1001, 4711, 0xFFFFFFFF, *DB_IDS)) | st.integers(0, 0xFFFFFFFF)
 structured = st.lists(words, max_size=12).map(lambda numbers: struct.pack(f"={len(numbers)}I", *numbers))
@@ -106,11 +110,12 @@ def prepared(config: object = None) -> Harness:
 
 @settings(max_examples=150)
 @given(st.lists(st.tuples(fitting(), st.integers(0, 1), st.sampled_from((CURRENT_NODE, 0, 1))), max_size=12))
+@example([(NO_NEWS, 0, CURRENT_NODE)])
 def test_any_controls_of_a_client_are_answered_once(steps: list[tuple[tuple[int, bytes], int, int]]) -> None:
     harness = prepared()
     for (opcode, data), flags, dest in steps:
         reqid, _ = harness.send(7, opcode, data, flags=flags, dest=dest)
-        harness.advance(7)
+        harness.advance(7 + WAITS_S.get(opcode, 0))
         if harness.node.state.runstate is RunState.SHUTDOWN:
             return
         replies = harness.replies(harness.effects, reqid)
@@ -125,6 +130,7 @@ def test_any_controls_of_a_client_are_answered_once(steps: list[tuple[tuple[int,
 
 @settings(max_examples=150)
 @given(st.lists(fitting(), max_size=12))
+@example([NO_NEWS])
 def test_any_controls_of_a_node_are_answered_once(steps: list[tuple[int, bytes]]) -> None:
     harness = Harness(several_nodes(3))
     harness.give(LinkUp(1))
@@ -143,7 +149,7 @@ def test_any_controls_of_a_node_are_answered_once(steps: list[tuple[int, bytes]]
             flags=0,
             data=data,
         )
-        effects = harness.give(NodeControlArrived(1, control)) + harness.advance(1)
+        effects = harness.give(NodeControlArrived(1, control)) + harness.advance(1 + WAITS_S.get(opcode, 0))
         if harness.node.state.runstate is RunState.SHUTDOWN:
             return
         replies = [each for each in effects if isinstance(each, ReplyToNode) and each.reqid == number]
