@@ -12,6 +12,8 @@ from tests.unit.net.heartbeat_net import MS, Net, S
 LINK_US = 2 * S
 # More than twice as long as LINK_US, the longest pause and the longest delay together.
 UNGUARDED_US = 12 * S
+# The flag of a heartbeat that says goodbye.
+GONE = 8
 
 
 class Faulty(Net):
@@ -21,6 +23,8 @@ class Faulty(Net):
         super().__init__(count, seed=seed)
         self.reports = 0
         self.healing: list[tuple[int, int, int]] = []
+        #: (source, target): the target has been sent a forged goodbye of the source.
+        self.goodbyes: set[tuple[int, int]] = set()
         for node in self.nodes:
             node.set_limits(100 * MS, 5, 2 * S, UNGUARDED_US)
 
@@ -40,12 +44,18 @@ class Faulty(Net):
         node = self.nodes[other]
         if pnn not in self.linked[other]:
             return
+        if (pnn, other) in self.goodbyes and self._is_unheard_since_goodbye(other, pnn):
+            # It counts its new link alone as a lease. Only signatures prevent that: docs/decisions/005.
+            return
         if self.awake_us[other] > self.now_us:
             # The node is paused. The lease that it calculated last counts, and it will compare that with its
             # clock.
             assert node.lease_until_us(pnn) <= self.clock(other)
             return
         assert node.lease_until_us(pnn) <= self.clock(other), f"{pnn} reports {other} silent"
+
+    def _is_unheard_since_goodbye(self, pnn: int, other: int) -> bool:
+        return [sight for sight in self.sights(pnn, other) if sight != "unknown"][-1:] == ["gone"]
 
     def _unlink(self, pnn: int, other: int) -> None:
         """The daemon that learns of the silence drops the link. Its other end notices in time."""
@@ -63,11 +73,13 @@ class Faulty(Net):
                     self.link(pnn, other, True)
 
     def forge(self, source: int, target: int, much: int) -> None:
-        """Send a forged datagram, as from a stranger that has read all others. The rule must still hold."""
+        """Send a forged datagram, as from a stranger that has read all others."""
         read = [data for *way, data in self.wire if way == [source, target]]
         if read:
             data = bytearray(read[-(much % len(read)) - 1])
             data[5] = (0, 1, 4, 8, 9)[much % 5]
+            if data[5] & GONE:
+                self.goodbyes.add((source, target))
             sequence = int.from_bytes(data[24:28], "little") + (0, 1, 60, 1 << 20)[much % 4]
             data[24:28] = (sequence & 0xFFFFFFFF).to_bytes(4, "little")
             self.nodes[target].receive(self.clock(target), source, bytes(data))
