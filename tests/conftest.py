@@ -11,6 +11,8 @@ from types import FrameType
 
 import hypothesis
 import pytest
+from hypothesis.internal.conjecture import providers
+from hypothesis.internal.constants_ast import Constants
 
 from tests import leftovers
 
@@ -24,6 +26,10 @@ _PRIVILEGED = {"cluster", "interop"}
 hypothesis.settings.register_profile("ctdbpy", deadline=None, print_blob=True)
 if not os.environ.get("CI"):
     hypothesis.settings.load_profile("ctdbpy")
+else:
+    # On a build server Hypothesis has a fixed seed. But it also draws the constants of all loaded modules, so
+    # a change anywhere in the tree would give each property other examples.
+    providers._get_local_constants = Constants
 
 
 def pytest_configure(config: pytest.Config) -> None:
