@@ -19,6 +19,7 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.leader.cluster_lock import ClusterLock
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.state import NOBODY, Quorum, State
@@ -34,6 +35,8 @@ RETURN_S: Final = 5.0
 LEAVE_S: Final = 2.0
 #: If no node has led for this long, nodes with a lock in doubt may lead again. Not if the lock is the quorum.
 RETRY_S: Final = 30.0
+#: The same with any quorum, for a node that has found the lock free only once.
+RETRY_ONCE_S: Final = 3.0
 #: A leader without links to others warns after this time if its lock file is on a disk that only it can see.
 ALONE_S: Final = 3.0
 
@@ -59,6 +62,8 @@ class OneLock:
         self._since_s = 0.0
         self._leader = NOBODY
         self._disk = ""
+        #: The doubt rests on one check. The leader may have given the lock back just before that.
+        self._is_unproven = False
         self._leaderless_s: float | None = None
         self._alone_s: float | None = None
         self._has_warned = False
@@ -76,6 +81,7 @@ class OneLock:
         if theirs is not None and not theirs.holds_lock and theirs.lock != NO_LOCK:
             state.lock.view = ""
             return f"no node holds {self._lock.name}; leader {leader} has to take it first"
+        self._is_unproven = not state.lock.doubt and not state.lock.disk
         state.lock.view = free(leader, hold, again=bool(state.lock.doubt) and leader != self._leader)
         self._judge()
         if state.lock.doubt:
@@ -168,12 +174,26 @@ class OneLock:
             self._judge_by(leader)
         elif self._leaderless_s is None:
             self._leaderless_s = state.now_s
-        elif state.quorum is not Quorum.LOCK and state.now_s >= self._leaderless_s + RETRY_S:
+        elif (retry_s := self._retry_s) is not None and state.now_s >= retry_s:
             self._leaderless_s = state.now_s
             self._trust()
         elif state.lock.disk != self._disk:
             # Another file system is now mounted where the lock file is.
             self._trust()
+
+    @property
+    def _retry_s(self) -> float | None:
+        """When this node may lead in spite of its doubt, because no node leads. None if it may not."""
+        state = self._state
+        if self._leaderless_s is None or not state.lock.doubt:
+            return None
+        # A node that is out of reach may serve with the right lock.
+        if self._is_unproven and all(
+            node.is_connected or state.hearing.peers.get(node.pnn) is PeerState.GONE
+            for node in state.main_others()
+        ):
+            return self._leaderless_s + RETRY_ONCE_S
+        return None if state.quorum is Quorum.LOCK else self._leaderless_s + RETRY_S
 
     def _judge_by(self, leader: int) -> None:
         state = self._state
@@ -226,6 +246,7 @@ class OneLock:
         # The lock may look free while it passes from one node to another, so this is not an error yet. If the
         # doubt lasts, `settle` logs an error when this node is left out.
         is_certain = state.is_leader or state.lock.view == NO_LOCK
+        self._is_unproven &= not is_certain
         state.log(LogLevel.ERROR if is_certain else LogLevel.INFO, f"this node may not lead: {text}")
         if state.lock.view == NO_LOCK:
             # A node without a lock is not left out, so its status has to show the problem.
@@ -235,6 +256,7 @@ class OneLock:
         state = self._state
         if state.lock.doubt:
             state.lock.doubt = ""
+            self._is_unproven = False
             state.trouble(_TROUBLE, "")
             state.log(LogLevel.INFO, "this node may lead again: its cluster lock is no longer in doubt")
 
@@ -283,13 +305,11 @@ class OneLock:
     def deadline_s(self) -> float | None:
         """When to check the lock, to leave the cluster, to warn, or to let this node lead again."""
         state = self._state
-        moments = [self._look_s]
+        moments = [self._look_s, self._retry_s]
         if self._alone_s is not None and not self._has_warned:
             moments.append(self._alone_s)
         if state.lock.doubt and not self._is_left_out and self._since_s + LEAVE_S > state.now_s:
             moments.append(self._since_s + LEAVE_S)
-        if state.lock.doubt and self._leaderless_s is not None and state.quorum is not Quorum.LOCK:
-            moments.append(self._leaderless_s + RETRY_S)
         return min((each for each in moments if each is not None), default=None)
 
     def wake(self, now_s: float) -> None:

@@ -334,6 +334,14 @@ def test_of_two_nodes_with_different_locks_the_one_that_serves_stays() -> None:
     assert serving(cluster) == {0}
 
 
+def test_of_two_nodes_the_one_that_found_a_dropped_lock_free_leads_if_the_other_cannot() -> None:
+    cluster = running(Quorum.LOCK, 2)
+    # The leader's file system fails, and drops its lock without a word.
+    cluster.holder, cluster.broken = None, {1}
+    cluster.advance(20)
+    cluster.is_one_led_by(0)
+
+
 def test_a_lock_on_a_disk_of_one_host_excludes_that_node_even_if_it_leads() -> None:
     cluster = LockedCluster(Quorum.LOCK, 2)
     cluster.others, cluster.disks = {1: "own"}, {1: "ext4 '/dev/sda1', mounted at '/'"}
