@@ -103,6 +103,18 @@ def install(package: Path, base: Path, command: str) -> None:
 # -- two hosts ----------------------------------------------------------------------------------------
 
 
+def control_groups() -> Iterator[Path]:
+    """The control groups of this process, in the hierarchies in which systemd keeps its units."""
+    lines = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
+    own = {controllers: path for _number, controllers, path in lines}
+    for line in Path("/proc/self/mounts").read_text().splitlines():
+        _source, place, kind, options, *_rest = line.split()
+        if kind == "cgroup2":
+            yield Path(place + own[""])
+        elif kind == "cgroup" and "name=systemd" in options.split(","):
+            yield Path(place + own["name=systemd"])
+
+
 class Host:
     """A booted host."""
 
@@ -123,9 +135,17 @@ class Host:
         argv = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", f"--machine={name}"]
         argv += [f"--directory={self._root}", "--capability=all", f"--bind={work}/shared:/clusterfs"]
         argv += [f"--network-veth-extra={name}-{interface}:{interface}" for interface in NETWORKS]
+        # In one control group, each host's systemd would wait for the other's processes when it stops a unit.
+        self._groups = [each / f"{work.name}-{name}" for each in control_groups()]
+        for group in self._groups:
+            group.mkdir()
         with (work / f"{name}.log").open("wb") as log:
             self._container = subprocess.Popen(
-                [*argv, "--boot", "--console=pipe"], stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                [*argv, "--boot", "--console=pipe"],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                preexec_fn=self._enter_groups,
             )
         for interface in NETWORKS:
             until("its cable", "ip", "link", "set", f"{name}-{interface}", "master", f"net-{interface}", "up")
@@ -170,6 +190,12 @@ class Host:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         self._container.wait()
+        for group in self._groups:
+            until("its processes have ended", "find", str(group), "-depth", "-type", "d", "-delete")
+
+    def _enter_groups(self) -> None:
+        for group in self._groups:
+            (group / "cgroup.procs").write_text("0")
 
 
 @contextlib.contextmanager
