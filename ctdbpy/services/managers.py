@@ -69,7 +69,7 @@ def stop(event: Event, daemon: Daemon) -> None:
     Does nothing if none runs. Raises ServiceError.
     """
     if is_systemd(event):
-        _systemctl("stop", daemon)
+        _stop_unit(daemon)
         return
     # Does not wait for `_turn`: a start that hangs must not delay the stop.
     _stop(daemon)
@@ -78,7 +78,7 @@ def stop(event: Event, daemon: Daemon) -> None:
 def restart(event: Event, daemon: Daemon) -> None:
     """Stop the daemon if it runs, and start it. Raises ServiceError."""
     if is_systemd(event):
-        _systemctl("stop", daemon)
+        _stop_unit(daemon)
         _systemctl("start", daemon)
         return
     with _turn(event, daemon):
@@ -201,6 +201,16 @@ def _wait_listening(daemon: Daemon) -> None:
             )
         # Poll, because the kernel does not report when another process begins to listen.
         select.select([], [], [], _LOOK_PAUSE_S)
+
+
+def _stop_unit(daemon: Daemon) -> None:
+    """systemd gives a daemon that hangs 90 s to end, which is longer than an event may take."""
+    unit = _unit(daemon)
+    try:
+        commands.run(["systemctl", "stop", unit], timeout_s=_END_LIMIT_S)
+    except ServiceError:
+        commands.run(["systemctl", "kill", "--signal=KILL", unit], timeout_s=_KILL_LIMIT_S, check=False)
+        commands.run(["systemctl", "stop", unit], timeout_s=_END_LIMIT_S)
 
 
 def _systemctl(verb: str, daemon: Daemon) -> None:

@@ -225,6 +225,24 @@ def test_systemd_gets_the_name_of_the_installed_unit(
     assert asked == ["start stub", "stop stubd", "start stubd", "is-active --quiet stubd", "reload stubd"]
 
 
+def test_a_unit_that_does_not_stop_is_killed(
+    stub: Stub, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    systemctl, asked = tmp_path / "bin/systemctl", tmp_path / "asked"
+    systemctl.parent.mkdir()
+    systemctl.write_text(f'#!/bin/sh\necho "$*" >>{asked}\ngrep -q kill {asked} || exec tail -f /dev/null\n')
+    systemctl.chmod(0o755)
+    monkeypatch.setenv("PATH", str(systemctl.parent), prepend=":")
+    monkeypatch.setattr(managers, "_END_LIMIT_S", 3.0)
+    managers.restart(event(CTDB_SERVICE_MANAGER="systemd"), stub.daemon)
+    assert asked.read_text().splitlines() == [
+        "stop stub",
+        "kill --signal=KILL stub",
+        "stop stub",
+        "start stub",
+    ]
+
+
 def test_an_unknown_manager_is_reported_in_one_line(stub: Stub) -> None:
     with pytest.raises(
         ServiceError, match=r"cannot use CTDB_SERVICE_MANAGER='upstart' .*'systemd' or 'commands'"
