@@ -39,6 +39,9 @@ _STACK_BYTES = 512 << 10
 _LEVELS = ((0, logging.ERROR), (2, logging.WARNING), (4, NOTICE), (9, logging.INFO), (10, logging.DEBUG))
 """(highest CTDB level, Python's level) in order."""
 
+_Queue = queue.Queue[logging.LogRecord | None]
+"""Lines for the thread that writes. None tells it to end."""
+
 logging.addLevelName(NOTICE, "NOTICE")
 
 
@@ -59,7 +62,7 @@ class Logs:
         self._level = level
         self._handler = handler
         self._lines = _Lines()
-        self._listener = logging.handlers.QueueListener(self._lines.queue, handler)
+        self._listener = _Writer(self._lines.waiting, handler)
         self._logger = logging.getLogger("ctdbpy")
         self._logger.propagate = False
         self._logger.setLevel(python_level(level))
@@ -141,11 +144,24 @@ class Logs:
         self._handler.close()
 
 
+class _Writer(logging.handlers.QueueListener):
+    """The thread that writes the lines."""
+
+    def __init__(self, waiting: _Queue, handler: logging.Handler) -> None:
+        super().__init__(waiting, handler)
+        self._waiting = waiting
+
+    def enqueue_sentinel(self) -> None:
+        """Tell the thread to end. Waits for room: the queue is full if the log is slow."""
+        self._waiting.put(None)
+
+
 class _Lines(logging.handlers.QueueHandler):
     """The daemon's end of the queue. It never waits, but counts lines that do not fit and reports them."""
 
     def __init__(self) -> None:
-        super().__init__(queue.Queue(QUEUE_LINES_MAX))
+        self.waiting: _Queue = queue.Queue(QUEUE_LINES_MAX)
+        super().__init__(self.waiting)
         self.lost = 0
         self._unreported = 0
         self._floods = Floods()

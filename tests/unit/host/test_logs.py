@@ -10,6 +10,7 @@ import re
 import socket
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
@@ -207,7 +208,7 @@ def test_a_slow_log_drops_lines_instead_of_delaying_the_daemon_and_logs_that(
                 if b" log lines were lost: the log is written too slowly" in tail:
                     said_so.set()
 
-        draining = threading.Thread(target=drain)
+        draining = threading.Thread(target=drain, daemon=True)
         draining.start()
         for _ in range(1000):
             LOG.warning("room again")
@@ -217,6 +218,27 @@ def test_a_slow_log_drops_lines_instead_of_delaying_the_daemon_and_logs_that(
     draining.join(timeout=10)
     assert not draining.is_alive()
     os.close(reader)
+
+
+def test_a_log_can_be_closed_while_its_queue_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(logs_module, "QUEUE_LINES_MAX", 10)
+    fifo = tmp_path / "log"
+    os.mkfifo(fifo)
+    reader = os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)
+    os.set_blocking(reader, True)
+    logs = Logs.open(f"file:{fifo}", 3)
+    # One line is more than the pipe holds, so the writing thread hangs in it as soon as a byte can be read.
+    LOG.warning("%s", "x" * 200_000)
+    first = os.read(reader, 1)
+    for word in "abcdefghijk":
+        LOG.warning("line %s", word * 3)
+    assert logs.lost == 1
+    with ThreadPoolExecutor() as pool, open(reader, "rb") as rest:
+        closing = pool.submit(logs.close)
+        assert not wait([closing], timeout=0.1).done, "it waits for the lines in the queue"
+        written = first + rest.read()
+        closing.result()
+    assert written.endswith(b"line jjj\n")
 
 
 @pytest.fixture
