@@ -40,6 +40,11 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGTERM, _stop)
 
 
+def pytest_unconfigure() -> None:
+    """A thread that a failed test has left would keep Python from ending: show it, and end with code 1."""
+    faulthandler.dump_traceback_later(CLEANUP_LIMIT_S, exit=True)
+
+
 def _stop(_signum: int, _frame: FrameType | None) -> None:
     # Handlers, not SIG_IGN: programs that teardown starts would inherit an ignored signal.
     signal.signal(signal.SIGINT, _still_stopping)

@@ -89,6 +89,12 @@ class Box:
     def has_power(self) -> bool:
         return (self.directory / "power").read_text().strip() == "1"
 
+    def lose_power(self) -> None:
+        """Switch the host off. The file is replaced, because the device may read it at any moment."""
+        new = self.directory / "power.new"
+        new.write_text("0\n")
+        new.replace(self.directory / "power")
+
     @property
     def told(self) -> int:
         """How often it was told to switch the host."""

@@ -13,6 +13,7 @@ import pytest
 from ctdbpy.config.fence_devices import FenceDevice, Kind
 from ctdbpy.daemon.fence_devices import built_in
 from ctdbpy.net.fence_orders import Deed, Device, Stop
+from tests.unit.daemon.conftest import wait_until
 from tests.unit.fencer.conftest import SECRET, Box, Process, free_port, ipmi
 
 Start = Callable[..., Process]
@@ -60,9 +61,8 @@ def test_a_device_that_acts_late_is_waited_for(start: Start, box: Box, device: D
     (box.directory / "lies").touch()
     fencer = start(device)
     fencer.order(Deed.OFF)
-    while not box.told:
-        pass
-    (box.directory / "power").write_text("0\n")
+    wait_until(lambda: box.told, "the device has the order")
+    box.lose_power()
     assert fencer.answer().state == "off"
 
 
