@@ -74,6 +74,7 @@ from ctdbpy.core.inputs import (
     TraverseEnded,
 )
 from ctdbpy.core.messaging import notify
+from ctdbpy.core.moments import earliest
 from ctdbpy.core.ports import Records
 from ctdbpy.core.records.revokes import revoke
 from ctdbpy.core.requests import Reply, Request, refuse
@@ -147,10 +148,10 @@ class Node:
             self._note_defect(_told(happened), error)
         has_run = (is_quiet or self._has_started) and self._serve_all()
         if is_quiet and not has_run:
-            self._deadline_s = _first(self._deadline_s, self.components.routing.deadline_s)
+            self._deadline_s = earliest(self._deadline_s, self.components.routing.deadline_s)
         elif is_routine(state, happened):
             self._is_unsettled = True
-            self._deadline_s = _first(self._deadline_s, now_s + SETTLE_WITHIN_S)
+            self._deadline_s = earliest(self._deadline_s, now_s + SETTLE_WITHIN_S)
         else:
             self._settle()
             self._deadline_s = self.components.deadline_s
@@ -177,8 +178,12 @@ class Node:
         """
         components = self.components
         match happened:
-            case Started():
-                self._start()
+            # The most frequent inputs come first.
+            case ReplyArrived(pnn, reply):
+                return components.routing.reply_arrived(pnn, reply)
+            case NodeControlArrived(pnn, control):
+                components.routing.node_control(pnn, control)
+                return control.opcode in QUIET
             case TimeElapsed():
                 pass
             case JobAnswered():
@@ -196,11 +201,6 @@ class Node:
                     components.self_reports.explain(client, control)
                     components.routing.client_control(client, control)
                 return control.opcode in QUIET
-            case NodeControlArrived(pnn, control):
-                components.routing.node_control(pnn, control)
-                return control.opcode in QUIET
-            case ReplyArrived(pnn, reply):
-                return components.routing.reply_arrived(pnn, reply)
             case MessageArrived(pnn, srvid, data):
                 listener = self.state.listener(srvid)
                 if listener is not None:
@@ -288,6 +288,8 @@ class Node:
                 components.address_repair.see(happened)
             case RivalSeen():
                 components.address_repair.rival_seen(happened)
+            case Started():
+                self._start()
             case ShutdownAsked(reason):
                 components.shut_down(reason)
         return False
@@ -400,7 +402,8 @@ class Node:
         self._is_unsettled = False
         inbox, runner = self.components.routing.inbox, self.components.runner
         for _ in range(_ROUNDS_MAX):
-            self._serve_all()
+            if inbox or runner.has_ready:
+                self._serve_all()
             before = len(self.state.effects)
             if self._has_joined:
                 self.components.settle()
@@ -473,23 +476,17 @@ class Node:
         state = self.state
         assert not state.effects
         assert [node.pnn for node in state.nodes] == list(range(len(state.nodes)))
+        serves = state.recmode is RecoveryMode.NORMAL and state.runstate > RunState.FIRST_RECOVERY
         for database in state.databases.values():
-            assert database.freeze is not Freeze.THAWED or database.session == 0, database
-            assert not database.is_frozen or database.session != 0, database
+            assert database.freeze is not (Freeze.THAWED if database.session else Freeze.FROZEN), database
             assert database.transaction is None or database.is_frozen, database
-            assert not (database.is_volatile and database.unhealthy), database
-            if state.recmode is RecoveryMode.NORMAL and state.runstate > RunState.FIRST_RECOVERY:
-                assert database.generation == state.generation, database
-        for pnn in state.lmasters:
-            assert state.peer(pnn) is not None, pnn
+            assert not (database.unhealthy and database.is_volatile), database
+            assert not serves or database.generation == state.generation, database
+        assert max(state.lmasters, default=0) < len(state.nodes), state.lmasters
         assert not (state.is_leader and state.is_inactive)
         self.components.addresses.validate()
         assert not self.components.routing.inbox
         assert not self.components.runner.has_ready
-
-
-def _first(one: float | None, other: float | None) -> float | None:
-    return other if one is None else one if other is None else min(one, other)
 
 
 def _asker(request: Request) -> str:

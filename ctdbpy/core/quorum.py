@@ -34,21 +34,26 @@ class Quorum(Enum):
     NONE = "none"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Rule:
     """A quorum, and the nodes that count for it in ascending order."""
 
     quorum: Quorum
     members: tuple[int, ...]
 
-    @property
+    @cached_property
+    def voters(self) -> frozenset[int]:
+        """The members, as a set."""
+        return frozenset(self.members)
+
+    @cached_property
     def votes(self) -> int:
         """How many members are a majority; 0 if this quorum needs none."""
         return len(self.members) // 2 + 1 if self.quorum is Quorum.MAJORITY else 0
 
     def is_met_by(self, nodes: Collection[int]) -> bool:
         """Whether these nodes include a majority of the members. Always true if none is needed."""
-        return sum(pnn in nodes for pnn in self.members) >= self.votes
+        return len(self.voters.intersection(nodes)) >= self.votes
 
     @property
     def text(self) -> str:
@@ -116,7 +121,7 @@ class Agreement:
         """
         if not self.number or self.quorum is Quorum.NONE:
             return True
-        return all(pnn in rule.members for rule in self.rules)
+        return pnn in self.rule.voters and (self.coming is None or pnn in self.coming.voters)
 
     def others_needed(self, pnn: int, linked: Collection[int]) -> int:
         """How many of the linked nodes have to confirm that they hear node `pnn`.
@@ -127,13 +132,13 @@ class Agreement:
         needed = 0
         for rule in self.rules:
             if rule.votes:
-                others = sum(each not in rule.members for each in linked)
-                needed = max(needed, rule.votes - (pnn in rule.members) + others)
+                others = len(linked) - len(rule.voters.intersection(linked))
+                needed = max(needed, rule.votes - (pnn in rule.voters) + others)
         return needed
 
     def is_met_by(self, nodes: Collection[int]) -> bool:
         """Whether these nodes include a majority for each rule that needs one."""
-        return all(rule.is_met_by(nodes) for rule in self.rules)
+        return self.rule.is_met_by(nodes) and (self.coming is None or self.coming.is_met_by(nodes))
 
     @property
     def text(self) -> str:

@@ -40,9 +40,12 @@ from ctdbpy.wire.tunables import Tunables
 #: States of a node that takes no part any more, even if its link is up.
 DEAD: Final = (PeerState.SILENT, PeerState.STALLED, PeerState.GONE)
 
-# `is_connected` and `is_active` run for every node in every step. Plain numbers make them ten times as fast.
+# These flags are tested many times in every step. Plain numbers make them ten times as fast.
 _UNCONNECTED: Final = int(NodeFlag.DISCONNECTED | NodeFlag.DELETED)
 _INACTIVE: Final = int(NodeFlag.INACTIVE)
+_LASTING: Final = int(DbFlag.PERSISTENT | DbFlag.REPLICATED)
+_LMASTER: Final = int(Capability.LMASTER)
+_RECMASTER: Final = int(Capability.RECMASTER)
 
 #: States of a node with a living daemon.
 HEARD: Final = (PeerState.LIVE, PeerState.STILL)
@@ -184,7 +187,7 @@ class Database:
 
     @property
     def is_volatile(self) -> bool:
-        return not self.flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED)
+        return not int.__and__(self.flags, _LASTING)
 
     @property
     def is_persistent(self) -> bool:
@@ -285,7 +288,7 @@ class State:
     @property
     def is_inactive(self) -> bool:
         """True while this node is stopped or banned."""
-        return not self.own.is_active
+        return self.config.pnn not in self._active
 
     @property
     def is_leader(self) -> bool:
@@ -308,12 +311,12 @@ class State:
         those leases first, if the node could be in the map (capability LMASTER). Only with the quorum
         `majority` do addresses depend on the leases of all members.
         """
-        return self.quorum is Quorum.MAJORITY and Capability.LMASTER in self.capabilities
+        return self.quorum is Quorum.MAJORITY and bool(int.__and__(self.capabilities, _LMASTER))
 
     @property
     def has_majority(self) -> bool:
         """True if a majority can be reached, this node included, or if none is needed."""
-        return self.agreement.is_met_by(self.connected())
+        return self.agreement.is_met_by(self._connected)
 
     def can_lead(self) -> bool:
         """True if this node is active, may lead, has the right cluster lock and is heard by enough nodes."""
@@ -322,14 +325,14 @@ class State:
         if self.quorum is Quorum.LOCK and self.wanted.quorum is not Quorum.LOCK and not self.cluster_lock:
             # Its files name no lock, so it could lead beside the node that holds the lock.
             return False
-        if self.own.is_remote or not self.agreement.may_lead(self.pnn):
+        if self.own.is_remote or not self.agreement.may_lead(self.config.pnn):
             return False
         # With the lock as quorum, a node needs a lease only while another one leads. If no node leads, the
         # next holder of the lock needs none: it waits until the leases of the others have ended.
         needs_lease = self.agreement.needs_majority or (self.quorum is Quorum.LOCK and self.is_led)
         if needs_lease and not self.lease.is_held:
             return False
-        return not self.is_inactive and Capability.RECMASTER in self.capabilities
+        return not self.is_inactive and bool(int.__and__(self.capabilities, _RECMASTER))
 
     # -- all nodes ------------------------------------------------------------------------
 

@@ -64,6 +64,10 @@ class Reader:
         number: float = _F64.unpack_from(self._data, self._advance(8, field))[0]
         return number
 
+    def numbers(self, layout: struct.Struct, fields: str) -> tuple[int, ...]:
+        """Read several whole numbers at once."""
+        return layout.unpack_from(self._data, self._advance(layout.size, fields))
+
     def take(self, count: int, field: str = "bytes") -> bytes:
         start = self._advance(count, field)
         return bytes(self._data[start : start + count])

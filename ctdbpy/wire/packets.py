@@ -226,10 +226,8 @@ class ReqControl(_Packet):
 
     @classmethod
     def _read(cls, header: Common, body: Reader) -> Self:
-        opcode = body.u32("opcode")
-        body.skip(4)
-        srvid, client_id, flags = body.u64("srvid"), body.u32("client_id"), body.u32("flags")
-        return cls(*header, opcode, srvid, client_id, flags, body.counted("data"))
+        opcode, srvid, client_id, flags, datalen = body.numbers(_REQ_CONTROL, "opcode to datalen")
+        return cls(*header, opcode, srvid, client_id, flags, body.take(datalen, "data"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,7 +246,7 @@ class ReplyControl(_Packet):
 
     @classmethod
     def _read(cls, header: Common, body: Reader) -> Self:
-        status, datalen, errorlen = body.i32("status"), body.u32("datalen"), body.u32("errorlen")
+        status, datalen, errorlen = body.numbers(_REPLY_CONTROL, "status to errorlen")
         return cls(*header, status, body.take(datalen, "data"), body.string(errorlen, "error"))
 
 

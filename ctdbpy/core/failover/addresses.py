@@ -21,6 +21,7 @@ from ctdbpy.core.effects import LogLevel, ReadPublicAddresses
 from ctdbpy.core.failover.address_operations import AddressOperations
 from ctdbpy.core.failover.table import AddressTable, Entry
 from ctdbpy.core.inputs import PublicAddress, PublicAddressesRead
+from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Pending, Procedure, Promise, Runner
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.codecs import U32
@@ -44,6 +45,8 @@ REFUSED_S: Final = 5.0
 REFUSED_MAX_S: Final = 300.0
 #: Most addresses that one log line names.
 NAMES_MAX: Final = 20
+
+_HINDERING: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
 
 _Event = Callable[..., Promise[Any]]
 
@@ -400,7 +403,7 @@ class Addresses:
     def is_well(self) -> bool:
         """True if this node may serve addresses."""
         state = self._state
-        hindered = state.own.flags & (NodeFlag.INACTIVE | NodeFlag.DISABLED)
+        hindered = int.__and__(state.own.flags, _HINDERING)
         return state.runstate is RunState.RUNNING and not hindered and not state.lease.suspended
 
     # -- dropping when this node must not serve ------------------------------------------------------
@@ -414,7 +417,7 @@ class Addresses:
             self._unsettled_since_s = None
         elif self._unsettled_since_s is None:
             self._unsettled_since_s = state.now_s
-        if (reason := self._reason_to_drop()) and self.table.here:
+        if self.table.here and (reason := self._reason_to_drop()):
             self.drop_all(reason)
         if self._owed and not state.is_recovering:
             self._pay_scripts()
@@ -459,7 +462,7 @@ class Addresses:
         """When `settle` is due: to drop addresses because no recovery succeeds, or to run `takeip` again."""
         drop_s = self._drop_s if self.table.here else None
         owed = () if self._state.is_recovering else self._owed.values()
-        return min((each for each in (drop_s, *owed) if each is not None), default=None)
+        return earliest(drop_s, *owed)
 
     def wake(self, now_s: float) -> None:
         """Call `settle`."""

@@ -19,6 +19,7 @@ from ctdbpy.core.effects import LogLevel, Unlisten
 from ctdbpy.core.failover.allocation import Plan
 from ctdbpy.core.failover.run import Run
 from ctdbpy.core.inputs import PeerState
+from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Quorum, State
@@ -176,8 +177,7 @@ class Takeovers:
     @property
     def deadline_s(self) -> float | None:
         """When `wake` is due: to enable runs, to repeat a failed one, or because a node's last lease ends."""
-        moments = (self._allowed_s, self._retry_s, self._hold_s)
-        return min((each for each in moments if each is not None), default=None)
+        return earliest(self._allowed_s, self._retry_s, self._hold_s)
 
     def wake(self, now_s: float) -> None:
         """Enable runs again, and repeat a failed one, if it is time."""

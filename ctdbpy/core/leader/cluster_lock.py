@@ -252,7 +252,7 @@ class ClusterLock:
             moments.append(self._check.began_s + CHECK_TIMEOUT_S)
             if self._check.wait_until_s is not None:
                 moments.append(self._check.wait_until_s)
-        return min(moments, default=None)
+        return min(moments) if moments else None
 
     def wake(self, now_s: float) -> None:
         """End what has run out of time."""

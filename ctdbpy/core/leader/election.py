@@ -18,6 +18,7 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import LockOutcome
 from ctdbpy.core.leader.cluster_lock import ClusterLock
+from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import DEAD, NOBODY, Quorum, State
@@ -265,8 +266,7 @@ class Election:
     @property
     def deadline_s(self) -> float | None:
         """When to broadcast, to end an election, to replace a silent leader, or to try for the lock again."""
-        moments = (self._ends_s, self._silence_s, self._broadcast_s, self._take_again_s)
-        return min((each for each in moments if each is not None), default=None)
+        return earliest(self._ends_s, self._silence_s, self._broadcast_s, self._take_again_s)
 
     def wake(self, now_s: float) -> None:
         """Broadcast, end an election, replace a silent leader, or try for the lock again."""

@@ -14,6 +14,7 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.leader.control_round import Failed
 from ctdbpy.core.membership.bans import Bans
+from ctdbpy.core.moments import earliest
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.constants import Capability
 
@@ -113,7 +114,7 @@ class Fitness:
     @property
     def deadline_s(self) -> float | None:
         """When this node may lead again."""
-        return min((each for each in (self._until_s, self._vacant_s) if each is not None), default=None)
+        return earliest(self._until_s, self._vacant_s)
 
     def wake(self, now_s: float) -> None:
         """Let this node lead again if it is time."""

@@ -22,6 +22,7 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.leader.cluster_lock import ClusterLock
 from ctdbpy.core.membership.flags import Flags
+from ctdbpy.core.moments import earliest
 from ctdbpy.core.state import NOBODY, Quorum, State
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.profiles import NO_LOCK, free, is_free, seen
@@ -87,6 +88,11 @@ class OneLock:
         if state.lock.doubt:
             return ""
         return f"this node and others could take {self._lock.name} although leader {leader} holds it"
+
+    def _is_found_free(self) -> bool:
+        """Whether any node says that it could take the lock. If none does, no votes need counting."""
+        state = self._state
+        return is_free(state.lock.view) or any(is_free(each.lock) for each in state.profiles.values())
 
     def _is_outvoted(self, leader: int) -> bool:
         """Whether the leader's lock is the wrong one: more nodes find it free than find it held."""
@@ -160,7 +166,7 @@ class OneLock:
     @property
     def _sees_free(self) -> bool:
         state = self._state
-        return state.lock.view in self._free_views(state.leader)
+        return is_free(state.lock.view) and state.lock.view in self._free_views(state.leader)
 
     def _free_views(self, leader: int) -> tuple[str, str]:
         hold = self._hold_of(leader)
@@ -198,7 +204,7 @@ class OneLock:
     def _judge_by(self, leader: int) -> None:
         state = self._state
         if leader == state.pnn:
-            if self._is_outvoted(leader):
+            if self._is_found_free() and self._is_outvoted(leader):
                 self._doubt("most other nodes could take it as well while this node led")
             elif self._lock.is_held:
                 self._renew()
@@ -265,6 +271,8 @@ class OneLock:
     def _renew(self) -> None:
         """Take the lock anew, once for each node that finds it free: the file system may have dropped it."""
         state = self._state
+        if not self._answered and not self._is_found_free():
+            return
         views = self._free_views(state.pnn)
         finders = {pnn for pnn, each in state.profiles.items() if each.lock in views and not each.lock_disk}
         finders -= state.sites.remote
@@ -282,7 +290,7 @@ class OneLock:
 
     def _watch_alone(self) -> None:
         state = self._state
-        is_alone = state.is_leader and self._lock.is_held and len(state.connected()) == 1
+        is_alone = not state.linked and state.is_leader and self._lock.is_held
         if not (is_alone and state.lock.disk and state.others()):
             self._alone_s = None
             if self._has_warned:
@@ -310,7 +318,7 @@ class OneLock:
             moments.append(self._alone_s)
         if state.lock.doubt and not self._is_left_out and self._since_s + LEAVE_S > state.now_s:
             moments.append(self._since_s + LEAVE_S)
-        return min((each for each in moments if each is not None), default=None)
+        return earliest(*moments)
 
     def wake(self, now_s: float) -> None:
         """Check the lock if it is time. `settle` does the rest at the end of each step."""

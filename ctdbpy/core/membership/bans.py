@@ -73,7 +73,7 @@ class Bans:
     def settle(self) -> None:
         """If this node leads: ban nodes with too many credits."""
         state = self._state
-        if not state.is_leader or not state.can_lead():
+        if not self._credits or not state.is_leader or not state.can_lead():
             return
         for pnn, credits in list(self._credits.items()):
             if credits.number < self.limit:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.moments import earliest
 from ctdbpy.core.node_history import SAYS_SO
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import NOBODY, State
@@ -128,8 +129,7 @@ class Flags:
     @property
     def deadline_s(self) -> float | None:
         """When a ban ends, or when a waiting node gives up its lost leader."""
-        moments = (self._ban_over_s, self._leaderless_until_s)
-        return min((each for each in moments if each is not None), default=None)
+        return earliest(self._ban_over_s, self._leaderless_until_s)
 
     def wake(self, now_s: float) -> None:
         """End a ban after its time, but only if all databases are frozen.

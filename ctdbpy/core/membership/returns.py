@@ -170,9 +170,10 @@ class Returns:
     def settle(self) -> None:
         """Note which nodes take part now, and end waits of nodes that a majority needs."""
         state = self._state
-        stumbled, state.stumbled = state.stumbled, set()
-        for pnn in sorted(stumbled):
-            self._stumble(pnn)
+        if state.stumbled:
+            stumbled, state.stumbled = state.stumbled, set()
+            for pnn in sorted(stumbled):
+                self._stumble(pnn)
         if not self._past:
             return
         if not state.has_majority:

@@ -14,6 +14,7 @@ from typing import Final
 
 from ctdbpy.core.effects import Exit, LogLevel, UpdateGuard
 from ctdbpy.core.inputs import PeerState
+from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import NOBODY, Freeze, Peer, Quorum, State
 from ctdbpy.wire.constants import Capability, NodeFlag, RunState
@@ -38,6 +39,8 @@ class ServeLease:
     def __init__(self, state: State) -> None:
         self._state = state
         self._told: UpdateGuard | None = None
+        #: The facts from which `_told` was made.
+        self._facts: tuple[object, ...] = ()
         self._leaderless_s: float | None = None
         self._frozen_by_s: float | None = None
         #: When a suspension is logged at the latest, even if the guard has not said why.
@@ -180,15 +183,26 @@ class ServeLease:
         elif self._leaderless_s is None:
             self._leaderless_s = state.now_s + state.silence_s
             self._leader_lost()
+        is_still = self._serves_nothing()
+        far = self._far() if state.sites.extra_s else ()
+        # This runs after each step, so compare the facts first: the rest takes longer.
+        facts = (
+            *(state.leader, state.is_electing, state.agreement, state.generation, state.capabilities),
+            *(state.linked, state.is_inactive, state.sites.remote, is_still, far),
+            *state.membership.excluded_since_s,
+        )
+        if facts == self._facts:
+            return
+        self._facts = facts
         leased = self._leased()
         told = UpdateGuard(
             needed=self._needed(leads, leased),
             leader=state.leader if state.quorum is not Quorum.NONE and state.is_led else NOBODY,
             linked=leased,
-            still=self._serves_nothing(),
+            still=is_still,
             generation=state.generation,
             keeps=state.keeps_addresses,
-            far=self._far() if state.sites.extra_s else (),
+            far=far,
         )
         if told != self._told:
             self._told = told
@@ -328,8 +342,7 @@ class ServeLease:
     @property
     def deadline_s(self) -> float | None:
         """When `wake` has something to do."""
-        moments = (self._leaderless_s, self._frozen_by_s, self._say_by_s)
-        return min((each for each in moments if each is not None), default=None)
+        return earliest(self._leaderless_s, self._frozen_by_s, self._say_by_s)
 
     def wake(self, now_s: float) -> None:
         """Log a suspension that is not logged yet, check that databases are frozen, suspend if no node leads.

@@ -145,7 +145,7 @@ class Traverses:
     @property
     def deadline_s(self) -> float | None:
         """When the first traverse reaches its time limit."""
-        return min((asked.deadline_s for asked in self._asked.values()), default=None)
+        return min(asked.deadline_s for asked in self._asked.values()) if self._asked else None
 
     def wake(self, now_s: float) -> None:
         """End traverses that have reached TraverseTimeout.

@@ -90,7 +90,7 @@ class Vacuum:
         if self._attaches_seen != self._state.attaches:
             self._attaches_seen = self._state.attaches
             self._schedule()
-        for db_id, procedure in list(self._running.items()):
+        for db_id, procedure in self._running.items():
             if db_id not in databases or not self._may_run(databases[db_id]):
                 procedure.cancel()
 
