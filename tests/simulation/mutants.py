@@ -14,11 +14,14 @@ from dataclasses import dataclass
 
 import pytest
 
+from ctdbpy.sim import runs
 from ctdbpy.sim.checkers import Violation
 from ctdbpy.sim.cluster import run
 from tests.simulation import mistakes, site_mistakes
 
 SEEDS = 30
+#: The faults in each run of a long campaign.
+CAMPAIGN_FAULTS = 8
 _NETWORK = ("partition", "isolate", "cut", "revive")
 _OUT_AND_DEAD = ("isolate", "long_pause", "power", "restart", "revive")
 _FREEZES = ("long_pause", "isolate", "power", "revive")
@@ -48,6 +51,8 @@ class Mutant:
     #: One node is bad in this way, and no other fault happens.
     bad: str = ""
     remote: int = 0
+    #: For a mistake that is rarely exposed: the seed of the mixed run that found it. Only this run is made.
+    mixed: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +71,8 @@ class Verdict:
 
 def hunt(mutant: Mutant) -> Verdict:
     """Run seeds with the mistake in place until one of its checkers notices it."""
+    if mutant.mixed:
+        return _replay(mutant)
     noticed = Verdict(mutant, "", 0, "nobody noticed")
     for seed in range(mutant.first, mutant.first + SEEDS):
         with pytest.MonkeyPatch.context() as patch:
@@ -89,6 +96,13 @@ def hunt(mutant: Mutant) -> Verdict:
                 if noticed.is_killed:
                     return noticed
     return noticed
+
+
+def _replay(mutant: Mutant) -> Verdict:
+    with pytest.MonkeyPatch.context() as patch:
+        mutant.patch(patch)
+        failure = runs.one(runs.mixed(mutant.mixed, CAMPAIGN_FAULTS)).failure
+    return Verdict(mutant, failure.partition(":")[0], mutant.mixed, failure or "nobody noticed")
 
 
 TABLE: tuple[Mutant, ...] = (
@@ -342,19 +356,26 @@ TABLE: tuple[Mutant, ...] = (
             ),
         )
     ),
+    *(
+        Mutant(patch.__name__.replace("_", " "), patch, (checker,), mixed=seed)
+        for patch, checker, seed in (
+            (mistakes.one_look_at_the_lock_is_proof, "ComesToRest", 200981),
+            (mistakes.banned_nodes_count_for_a_new_majority, "TransactionsLast", 400421),
+        )
+    ),
 )
 
 
 def main() -> int:
     """Try every mutant. Returns 1 if a checker misses one."""
     alive = 0
-    print(f"{'mistake':44} {'noticed by':18} {'seed':>4} {'s':>5}")
+    print(f"{'mistake':44} {'noticed by':18} {'seed':>6} {'s':>5}")
     for mutant in TABLE:
         began_s = time.monotonic()
         verdict = hunt(mutant)
         took_s = time.monotonic() - began_s
         noticed = verdict.checker if verdict.is_killed else f"{verdict.checker or 'nobody'} (LIVES)"
-        print(f"{mutant.name:44} {noticed:18} {verdict.seed:4} {took_s:5.1f}", flush=True)
+        print(f"{mutant.name:44} {noticed:18} {verdict.seed:6} {took_s:5.1f}", flush=True)
         if not verdict.is_killed:
             alive += 1
             print(f"    should be noticed by {' or '.join(mutant.checkers)}: {verdict.text}")

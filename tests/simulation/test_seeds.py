@@ -15,6 +15,7 @@ from ctdbpy.sim.bad_nodes import KINDS
 from ctdbpy.sim.cluster import HARMLESS, Cluster, run
 from ctdbpy.sim.faults import FAULTS, FENCING_FAULTS, RARE_FAULTS
 from ctdbpy.sim.scenarios import play
+from tests.simulation.mutants import CAMPAIGN_FAULTS
 
 #: For more seeds: CTDBPY_SEEDS=1000 ./dev test simulation --long
 SEEDS = int(os.environ.get("CTDBPY_SEEDS", "40"))
@@ -44,7 +45,6 @@ FOUND = [
     (9, 91),
 ]
 #: The same, from campaigns of many runs with few faults each.
-CAMPAIGN_FAULTS = 8
 FOUND_BY_CAMPAIGNS = [
     (3, 6002696),
     (2, 4011344),
@@ -55,7 +55,7 @@ FOUND_BY_CAMPAIGNS = [
     (5, 7016797),
 ]
 #: The same, from mixed runs.
-FOUND_MIXED = [122, 720, 1672, 2190, 2316, 200981]
+FOUND_MIXED = [122, 720, 1672, 2190, 2316, 200981, 400421]
 #: The same, from runs in which nodes had wrong cluster locks at times.
 FOUND_WITH_ODD_LOCKS = [
     runs.Wanted(9000036, 3, CAMPAIGN_FAULTS, fencing=True, odd_locks=True),

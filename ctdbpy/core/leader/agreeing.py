@@ -163,6 +163,9 @@ class Agreeing:
             )
         if not coming.is_met_by(connected):
             return f"{coming} has to be connected; start more of them"
+        if not coming.is_met_by(members):
+            # Stopped and banned nodes may lack commits. Alone, they could be a majority by the new rule.
+            return f"{coming} has to be active; resume or unban more of them"
         if coming.quorum is Quorum.LOCK and not self._lock.is_held:
             return "the leader does not hold the cluster lock"
         return ""

@@ -125,6 +125,20 @@ def test_nothing_changes_without_a_node_that_has_to_agree() -> None:
     assert agreements(cluster) == {"3 none 0-2"}
 
 
+def test_a_majority_counts_only_when_a_majority_has_the_records() -> None:
+    cluster = running(Quorum.NONE)
+    for pnn in (0, 1):
+        assert cluster.ask(pnn, Control.STOP_NODE)[0] == 0
+    for pnn in range(3):
+        files(cluster, pnn, 3, MAJORITY)
+    reload(cluster, 0, 1, 2)
+    assert agreements(cluster) == {"1 none 0-2"}
+    assert "has to be active" in cluster.nodes[2].node.state.agreement_waits
+    assert cluster.ask(0, Control.CONTINUE_NODE)[0] == 0
+    cluster.advance(5)
+    assert agreements(cluster) == {"3 majority 0-2"}
+
+
 def test_an_agreement_binds_a_node_that_starts_with_other_files() -> None:
     cluster = running()
     old = cluster.nodes[0]
