@@ -398,6 +398,7 @@ class Cluster:
     def _watch(self, node: SimNode) -> None:
         """A node boots: have it report its generations, and the contents that recoveries replace."""
         node.records.on_generation = partial(self._began, node)
+        node.records.on_db_generation = partial(self._kept_empty, node)
         node.records.on_shut_out = self._shut_out
         self.history.shut_out.discard(node.pnn)
         node.workers.on_commit = partial(self._found, node)
@@ -460,6 +461,14 @@ class Cluster:
             history.order(database.generation), history.order(node.node.state.generation), counters
         )
         self.history.copies.setdefault((node.pnn, db_id), []).append(copies)
+
+    def _kept_empty(self, node: SimNode, db_id: int, number: int) -> None:
+        """A recovery gives a database that is empty on all members its generation without a commit."""
+        database = node.node.state.databases.get(db_id)
+        if db_id == self._db_id and database and node.node.components.freezes.is_empty(database):
+            copies = Copies(-1, self.history.order(number), {})
+            if copies.recovery >= 0 and not node.is_remote:
+                self.history.copies.setdefault((node.pnn, db_id), []).append(copies)
 
     def _recovered(self, leader: SimNode) -> None:
         number = leader.node.state.generation

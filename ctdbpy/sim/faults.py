@@ -164,6 +164,12 @@ class Faults:
                 node.workers.mend()
             if node.node.state.own.flags & NodeFlag.STOPPED and not node.is_held:
                 self.set_stopped(node, False)
+        if any(node.version != VERSION for node in self._cluster.history.present) and self._others_run():
+            # The upgraded node was spared, because it was the last one that ran.
+            self.mend()
+
+    def _others_run(self) -> bool:
+        return sum(each.is_up for each in self._cluster.history.present) > 1
 
     def kill(self, node: SimNode, *, silently: bool = False) -> None:
         """End a node's daemon, or `silently` its power.

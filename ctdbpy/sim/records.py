@@ -27,6 +27,8 @@ class MemoryRecords(Engine):
         self._held = False
         #: Called with each new map that this node takes: its generation and its lmasters.
         self.on_generation: Callable[[int, tuple[int, ...]], None] = lambda _generation, _lmasters: None
+        #: Called with a database and the generation that it has just got.
+        self.on_db_generation: Callable[[int, int], None] = lambda _db_id, _generation: None
         #: Called with the remote nodes that this node has just shut out.
         self.on_shut_out: Callable[[set[int]], None] = lambda _pnns: None
         self._shut: set[int] = set()
@@ -70,6 +72,11 @@ class MemoryRecords(Engine):
         self.lmasters = lmasters
         super().set_map(generation, lmasters)
         self.on_generation(generation, lmasters)
+
+    def set_db_generation(self, db_id: int, generation: int) -> None:
+        """The database belongs to this generation from now on."""
+        super().set_db_generation(db_id, generation)
+        self.on_db_generation(db_id, generation)
 
     def flags(self, db_id: int) -> DbFlag:
         """The flags of an attached database."""

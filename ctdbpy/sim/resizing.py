@@ -150,7 +150,7 @@ class Administrator:
             self._world.later(delay_s, lambda node=node: self._use(node, file, restarts))  # type: ignore[misc]
 
     def _use(self, node: SimNode, file: list[str], restarts: bool) -> None:
-        node.addresses = list(file)
+        node.addresses = list(self._file if self._is_over else file)
         if restarts:
             self._cluster.faults.kill(node)
             if not node.is_up:

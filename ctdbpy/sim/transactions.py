@@ -23,6 +23,8 @@ THINK_S: Final = (0.02, 0.3)
 LOCKS: Final = "locks.tdb"
 #: How long a program waits if another one has the lock.
 TAKEN_S: Final = 0.02
+#: How long a program takes to find out that a holder of the lock at another site has ended.
+FAR_DEATH_S: Final = 1.0
 
 
 class Turn:
@@ -34,16 +36,25 @@ class Turn:
     def __init__(self, is_excluded: Callable[[SimNode], bool]) -> None:
         self._is_excluded = is_excluded
         self._holder: Transactor | None = None
+        #: When a program at another site first asked for a holder that had ended.
+        self._asked_s: float | None = None
 
     def take(self, program: Transactor) -> bool:
         """Try to take the lock. Returns True if the program holds it now."""
         holder = self._holder
         if self._is_excluded(program.node):
             return False
-        if holder is not None and holder.lives and not self._is_excluded(holder.node):
+        if holder is not None and self._seems_alive(holder, program) and not self._is_excluded(holder.node):
             return holder is program
-        self._holder = program
+        self._holder, self._asked_s = program, None
         return True
+
+    def _seems_alive(self, holder: Transactor, asker: Transactor) -> bool:
+        if holder.lives or holder.node.is_remote is asker.node.is_remote:
+            return holder.lives
+        if self._asked_s is None:
+            self._asked_s = asker.world.now_s
+        return asker.world.now_s < self._asked_s + FAR_DEATH_S
 
     def is_held_by(self, program: Transactor) -> bool:
         return self._holder is program
