@@ -148,7 +148,7 @@ class Helper:
                 now_s = time.monotonic()
                 for trouble in self._announcer.send_due(now_s):
                     self._log(trouble)
-                self._look_for_rivals(now_s)
+                self._look_for_rivals(now_s, ready)
                 if self._tell_s is not None and self._tell_s <= now_s:
                     self._tell()
                 self._dead_man.watch(self._held, self._lease.left_s)
@@ -187,9 +187,11 @@ class Helper:
             self._drop_all()
             self._log(f"the lease is over: removed {count} public addresses from this host")
 
-    def _look_for_rivals(self, now_s: float) -> None:
+    def _look_for_rivals(self, now_s: float, ready: list[int]) -> None:
         """Report other machines that answer for an address held here, and those that do so no more."""
         if self._rivals is None:
+            return
+        if self._rivals.fileno() not in ready and not self._rivals.has_work(now_s, self._held):
             return
         for address, hardware_address in self._rivals.read(now_s, self._held):
             self._send(f"rival {text_of(address)} {hardware_address}")

@@ -21,7 +21,7 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.announcements import text_of
-from ctdbpy.host.nftables import Nftables
+from ctdbpy.host.nftables import Nftables, TimedSet
 
 #: Renew the element after this part of its time, so that some renewals may come late.
 _RENEW_PART: Final = 0.25
@@ -65,13 +65,12 @@ table inet ctdbpy {
     }
 }
 """
-#: One transaction with `flush`, because kernels before 6.12 do not change the time of an existing element.
-_RENEW: Final = """
-flush set arp ctdbpy alive
-add element arp ctdbpy alive {{ arp timeout {ms}ms }}
-flush set inet ctdbpy alive
-add element inet ctdbpy alive {{ ip timeout {ms}ms, ip6 timeout {ms}ms }}
-"""
+#: The elements that expire: the Ethernet types of ARP, IPv4 and IPv6. They are removed and added again each
+#: time, because kernels before 6.12 do not change the time of an existing element.
+_ALIVE: Final = (
+    TimedSet("arp", "ctdbpy", "alive", (b"\x08\x06",)),
+    TimedSet("inet", "ctdbpy", "alive", (b"\x08\x00", b"\x86\xdd")),
+)
 #: The sets for addresses of this many bytes.
 _SETS: Final = {4: ("arp ctdbpy held4", "inet ctdbpy held4"), 16: ("inet ctdbpy held6",)}
 
@@ -158,8 +157,10 @@ class DeadMan:
             self._nft = Nftables()
             self._nft.run(_CLEAR + _TABLES)
             self._is_clear = self._has_rules = True
-        commands = _RENEW.format(ms=max(1, int(time_s * 1000))) if time_s is not None else ""
-        commands += _elements("add", wanted - self._watched) + _elements("delete", self._watched - wanted)
+        if time_s is not None:
+            # Before addresses are added, or the rules would drop their packets for a moment.
+            self._nft.refill(_ALIVE, max(1, int(time_s * 1000)))
+        commands = _elements("add", wanted - self._watched) + _elements("delete", self._watched - wanted)
         if commands:
             self._nft.run(commands)
         self._watched = wanted

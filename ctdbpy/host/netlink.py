@@ -13,7 +13,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -30,7 +30,8 @@ REQUEST: Final = 0x1
 ACK: Final = 0x4
 DUMP: Final = 0x300
 _DUMP_CHANGED: Final = 0x10
-CREATE_NEW: Final = 0x400 | 0x200
+CREATE: Final = 0x400
+CREATE_NEW: Final = CREATE | 0x200
 
 _NLMSG_ERROR: Final = 2
 _NLMSG_DONE: Final = 3
@@ -128,10 +129,25 @@ class Netlink:
                 break
         return found
 
+    def ask_together(self, requests: Iterable[tuple[int, int, bytes]]) -> None:
+        """Send requests as one packet: kind, flags and body of each. Exactly one must have the flag ACK.
+
+        Raises OSError with the first errno.
+        """
+        for _kind, _body in self._answers(requests):
+            pass
+
     def _exchange(self, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
+        return self._answers([(kind, flags, body)])
+
+    def _answers(self, requests: Iterable[tuple[int, int, bytes]]) -> Iterator[tuple[int, bytes]]:
         self._sequence += 1
         sequence = self._sequence
-        self._socket.send(_HEADER.pack(_HEADER.size + len(body), kind, REQUEST | flags, sequence, 0) + body)
+        packet = b"".join(
+            _HEADER.pack(_HEADER.size + len(body), kind, REQUEST | flags, sequence, 0) + body
+            for kind, flags, body in requests
+        )
+        self._socket.send(packet)
         while True:
             for answered, answer_kind, answer_flags, answer in _messages(self._socket.recv(READ_BYTES)):
                 if answered != sequence:
@@ -223,7 +239,7 @@ def delete_address(netlink: Netlink, wanted: InterfaceAddress) -> None:
 
 def is_local(netlink: Netlink, address: bytes) -> bool:
     """Return whether packets to an IPv6 address stay on this host. Raises OSError."""
-    body = _ROUTE.pack(socket.AF_INET6, 128, 0, 0, 0, 0, 0, 0, 0) + _attribute(_RTA_DST, address)
+    body = _ROUTE.pack(socket.AF_INET6, 128, 0, 0, 0, 0, 0, 0, 0) + attribute(_RTA_DST, address)
     try:
         answers = netlink.get(_RTM_GETROUTE, body)
     except OSError as error:
@@ -239,14 +255,15 @@ def _address_body(wanted: InterfaceAddress) -> bytes:
     flags = _IFA_F_NODAD if is_ipv6 else 0
     scope = _SCOPE_LINK if wanted.address[:2] == b"\xfe\x80" else 0
     body = _ADDRESS.pack(family, wanted.prefix, flags, scope, wanted.index)
-    body += _attribute(_IFA_LOCAL, wanted.address) + _attribute(_IFA_ADDRESS, wanted.address)
+    body += attribute(_IFA_LOCAL, wanted.address) + attribute(_IFA_ADDRESS, wanted.address)
     if not is_ipv6 and wanted.prefix < 31:
         hosts = (1 << 32 - wanted.prefix) - 1
-        body += _attribute(_IFA_BROADCAST, (int.from_bytes(wanted.address, "big") | hosts).to_bytes(4, "big"))
+        body += attribute(_IFA_BROADCAST, (int.from_bytes(wanted.address, "big") | hosts).to_bytes(4, "big"))
     return body
 
 
-def _attribute(kind: int, value: bytes) -> bytes:
+def attribute(kind: int, value: bytes) -> bytes:
+    """Encode an attribute of a request."""
     return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
 
 

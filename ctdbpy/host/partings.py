@@ -134,7 +134,8 @@ class Partings:
     @property
     def deadline_s(self) -> float | None:
         """When to call `look` again, by the monotonic clock; None if no step is under way."""
-        return self._look_s if any(each.deed for each in self._partings.values()) else None
+        is_under_way = self._partings and any(each.deed for each in self._partings.values())
+        return self._look_s if is_under_way else None
 
     @property
     def addresses(self) -> list[bytes]:

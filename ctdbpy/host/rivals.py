@@ -41,15 +41,19 @@ class Rivals:
         self._socket = socket.socket(socket.AF_PACKET, flags, socket.htons(raw_packets.ETHERTYPE_ARP))
         self._due_s: dict[bytes, float] = {}
         self._rivals: dict[bytes, _Rival] = {}
+        #: The addresses that `due` was last given.
+        self._held: set[bytes] = set()
+        #: When the next question is due.
+        self.deadline_s: float | None = None
 
     def fileno(self) -> int:
         """Readable when ARP packets have arrived."""
         return self._socket.fileno()
 
-    @property
-    def deadline_s(self) -> float | None:
-        """When the next question is due."""
-        return min(self._due_s.values(), default=None)
+    def has_work(self, now_s: float, held: Mapping[bytes, str]) -> bool:
+        """False if `due` and `gone` would certainly do nothing."""
+        is_due = self.deadline_s is not None and self.deadline_s <= now_s
+        return is_due or bool(self._rivals) or held.keys() != self._held
 
     def due(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
         """Return the held addresses to ask for now."""
@@ -61,6 +65,8 @@ class Rivals:
         found = [address for address, due_s in self._due_s.items() if due_s <= now_s]
         for address in found:
             self._due_s[address] = now_s + EVERY_S
+        self._held = set(held)
+        self.deadline_s = min(self._due_s.values(), default=None)
         return found
 
     def read(self, now_s: float, held: Mapping[bytes, str]) -> list[tuple[bytes, str]]:

@@ -40,6 +40,9 @@ class Balky:
         if Balky.is_refusing:
             raise HostError("cannot have nftables watch over addresses: no memory")
 
+    def refill(self, _sets: object, _timeout_ms: int) -> None:
+        self.run("")
+
     def close(self) -> None:
         Balky.is_open -= 1
 
