@@ -58,6 +58,12 @@ cdef enum:
     LOOK_US = 100000
     # The watchdog is fed this often. Its time is at least ten times as long.
     FEED_US = 500000
+    # With so many other nodes, waking for each heartbeat takes most of the guard's time. So when nothing has
+    # happened for CALM_AFTER_US, it reads them only CALM_READS times in an interval. A heartbeat that is read
+    # late only makes its sender count as alive for longer.
+    MANY_PEERS = 8
+    CALM_AFTER_US = 1000000
+    CALM_READS = 4
 
 cdef packed struct PeerOrder:
     uint32_t pnn
@@ -116,6 +122,11 @@ cdef class Loop:
     cdef cbool was_told
     cdef cbool is_broken
     cdef uint32_t highest
+    cdef cbool has_many
+    # Heartbeats of nodes at another site are read at once: their times say how steady the line is.
+    cdef cbool has_far
+    # When the daemon last gave an order or got a notice.
+    cdef int64_t news_us
     cdef Place places[PEERS]
     cdef char orders[ORDER_BYTES]
     cdef size_t ordered
@@ -159,7 +170,7 @@ cdef class Loop:
         cdef timespec ts
         cdef int64_t now_us, wait_us
         cdef uint64_t turns
-        fds[0].fd = self.datagrams_fd
+        cdef cbool is_calm
         fds[0].events = POLLIN
         fds[1].fd = self.control_fd
         fds[1].events = POLLIN
@@ -167,13 +178,17 @@ cdef class Loop:
             now_us = clock_us()
             wait_us = self.heartbeats.due_us - now_us
             wait_us = 0 if wait_us < 0 else min(wait_us, <int64_t>LOOK_US)
+            is_calm = self.has_many and not self.has_far and now_us - self.news_us > CALM_AFTER_US
+            if is_calm:
+                wait_us = min(wait_us, self.heartbeats.interval_us // CALM_READS)
+            fds[0].fd = -1 if is_calm else self.datagrams_fd
             ts.tv_sec = 0
             ts.tv_nsec = wait_us * 1000
             fds[0].revents = 0
             fds[1].revents = 0
             if ppoll(fds, 2, &ts, NULL) < 0 and errno != EINTR:
                 return
-            if fds[0].revents:
+            if is_calm or fds[0].revents:
                 self.take_datagrams()
             if fds[1].revents and not self.heartbeats.is_gone:
                 if not self.take_orders():
@@ -185,6 +200,8 @@ cdef class Loop:
                 self.heartbeats.c_progress(now_us, <uint32_t>turns)
             if now_us >= self.heartbeats.due_us:
                 self.heartbeats.c_tick(now_us)
+            if fds[1].revents or self.heartbeats.notice_count:
+                self.news_us = now_us
             # Write this node's lease before other nodes are told anything.
             self.publish(now_us)
             self.feed(now_us)
@@ -356,6 +373,7 @@ cdef class Loop:
             self.heartbeats.c_set_keys(<const KeyEntry *>(order + 8), <uint32_t>((n - 8) // sizeof(KeyEntry)),
                                        numbers[1] != 0)
         elif n >= 4 and numbers[0] == ORDER_FAR:
+            self.has_far = n > 4
             self.heartbeats.c_set_far(numbers + 1, <uint32_t>((n - 4) // 12))
         elif n >= 8 and numbers[0] == ORDER_CARRIED:
             self.heartbeats.c_receive(clock_us(), numbers[1], order + 8, n - 8, True)
@@ -367,6 +385,7 @@ cdef class Loop:
         cdef size_t i
         cdef uint32_t pnn
         memset(is_wanted, 0, sizeof(is_wanted))
+        self.has_many = count >= MANY_PEERS
         for i in range(count):
             pnn = wanted[i].pnn
             if pnn < PEERS:
