@@ -248,6 +248,8 @@ class Node:
                     self._link_down(pnn, reason)
                 elif components.links.admit(pnn):
                     self._link_up(pnn)
+                else:
+                    return True
             case SessionLost():
                 components.freezes.session_lost(happened)
             case TraverseEnded(pnn, traverse_id):

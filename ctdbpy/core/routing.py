@@ -9,7 +9,6 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -17,6 +16,7 @@ from ctdbpy.core.effects import LogLevel, ReplyToClient, ReplyToNode, SendContro
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.requests import OK, Asker, ClientAsker, NodeAsker, OwnAsker, Reply, Request, refuse
 from ctdbpy.core.state import Client, State
+from ctdbpy.values import immutable
 from ctdbpy.wire.constants import BROADCASTS, CURRENT_NODE, ControlFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReplyControl, ReqControl
@@ -32,15 +32,15 @@ _FIRST_REQID: Final = 0x7FFFFFFF - 200
 _LAST_REQID: Final = 0x7FFFFFFF
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Pending:
     """A control sent to another node. `answered` is called with the reply."""
 
     pnn: int
     opcode: int
     answered: Callable[[Reply], None]
-    #: A client sent it, and nothing in this node waits for the answer.
-    is_clients: bool
+    #: Where the answer goes in this node; None if a client sent the control.
+    promise: Promise[Reply] | None
 
 
 class Routing:
@@ -78,7 +78,7 @@ class Routing:
         self.inbox.append(Request(control, pnn, None, asker))
 
     def reply_arrived(self, pnn: int, reply: ReplyControl) -> bool:
-        """Another node has answered. Returns True if only a client, or nothing any more, waited for it."""
+        """Another node has answered. Returns True if nothing in this node is waiting for it now."""
         pending = self._pending.get(reply.reqid)
         if pending is None or pending.pnn != pnn:
             self._state.log(
@@ -87,8 +87,9 @@ class Routing:
             )
             return True
         del self._pending[reply.reqid]
+        is_awaited = pending.promise is not None and pending.promise.awaited
         pending.answered(Reply(reply.status, bytes(reply.data), reply.error))
-        return pending.is_clients
+        return not is_awaited
 
     def node_gone(self, pnn: int) -> None:
         """A node cannot be reached any more: fail the controls that it has not answered."""
@@ -119,7 +120,7 @@ class Routing:
             self._own[reqid] = promise
             self.inbox.append(Request(control, pnn, state.clients.get(client_id), OwnAsker(reqid)))
         else:
-            self._send(pnn, control, reqid, promise.resolve, timeout_s)
+            self._send(pnn, control, reqid, promise.resolve, timeout_s, promise)
         return promise
 
     def tell(
@@ -207,7 +208,7 @@ class Routing:
                 control.flags,
             )
             answered = partial(self._pass_back, pnn, control.opcode, asker)
-            self._send(pnn, forwarded, reqid, answered, None, is_clients=True)
+            self._send(pnn, forwarded, reqid, answered, None, None)
 
     def _pass_back(self, pnn: int, opcode: int, asker: Asker, reply: Reply) -> None:
         """Give a client the answer of another node.
@@ -229,8 +230,7 @@ class Routing:
         reqid: int,
         answered: Callable[[Reply], None],
         timeout_s: float | None,
-        *,
-        is_clients: bool = False,
+        promise: Promise[Reply] | None,
     ) -> None:
         state = self._state
         peer = state.peer(pnn)
@@ -238,7 +238,7 @@ class Routing:
             answered(refuse(NOT_CONNECTED))
             return
         limit_s = state.tunables.control_timeout if timeout_s is None else timeout_s
-        self._pending[reqid] = _Pending(pnn, control.opcode, answered, is_clients)
+        self._pending[reqid] = _Pending(pnn, control.opcode, answered, promise)
         heapq.heappush(self._deadlines, (state.now_s + limit_s, reqid))
         state.emit(
             SendControl(

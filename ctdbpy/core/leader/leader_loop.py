@@ -353,4 +353,6 @@ def _view(node: Peer, nodemap: NodeMap, recmode: int, vnnmap: bytes, capabilitie
 
 
 async def _replies(answers: list[Promise[Reply]]) -> list[Reply]:
+    # A node answers in order. Waiting for its last answer first lets the procedure run once, not for each.
+    await answers[-1]
     return [await answer for answer in answers]
