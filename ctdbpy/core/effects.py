@@ -12,6 +12,7 @@ from enum import Enum, IntEnum
 
 from ctdbpy.core.inputs import NodeAddress, PublicAddress
 from ctdbpy.core.quorum import Quorum
+from ctdbpy.values import immutable
 from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.extensions import ConfigurationAction
 from ctdbpy.wire.tunables import Tunables
@@ -27,7 +28,7 @@ class LogLevel(IntEnum):
     DEBUG = 10
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Log:
     """Write a line to the log. The core itself never logs."""
 
@@ -35,7 +36,7 @@ class Log:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Defect:
     """A control or message met a defect in this program. It was refused, and the node goes on.
 
@@ -46,7 +47,7 @@ class Defect:
     error: Exception
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReplyToClient:
     """Answer a client's control."""
 
@@ -57,7 +58,7 @@ class ReplyToClient:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReplyToNode:
     """Answer another node's control."""
 
@@ -68,7 +69,7 @@ class ReplyToNode:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SendControl:
     """Send a control to one other node. The core resolves broadcast addresses itself."""
 
@@ -81,7 +82,7 @@ class SendControl:
     data: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SendMessage:
     """Send a message to a node or to a broadcast address (`wire.constants`), which may include this node."""
 
@@ -90,21 +91,21 @@ class SendMessage:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Listen:
     """Give messages for this srvid to the core, as `inputs.MessageArrived`, until `Unlisten`."""
 
     srvid: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Unlisten:
     """Stop what `Listen` began."""
 
     srvid: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DropClient:
     """Close a client's connection."""
 
@@ -112,7 +113,7 @@ class DropClient:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Connect:
     """Connect to this node, and connect again whenever the link breaks."""
 
@@ -120,7 +121,7 @@ class Connect:
     address: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Disconnect:
     """Close the link to this node; with `forget`, do not connect again.
 
@@ -184,7 +185,7 @@ class JobKind(Enum):
     REPACK = "repack"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class StartJob:
     """Give a job to a worker process. `inputs.JobAnswered` with this id brings the answers."""
 
@@ -197,14 +198,14 @@ class StartJob:
     pnn: int = -1
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class StopJob:
     """End a job. No further answer may follow."""
 
     job_id: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class HoldJob:
     """Make a job stop producing records (`held`) because their reader is behind, or let it go on."""
 
@@ -212,7 +213,7 @@ class HoldJob:
     held: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SetHealth:
     """Store in the health database that a persistent database is unhealthy (`reason`) or healthy ("")."""
 
@@ -220,14 +221,14 @@ class SetHealth:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReadNodes:
     """Read the nodes file; `inputs.NodesRead` with this id answers."""
 
     read_id: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeepAgreement:
     """Write this text to disk for the next start.
 
@@ -238,7 +239,7 @@ class KeepAgreement:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class GiveKeys:
     """Another node asks for the cluster keys; `inputs.KeysGiven` answers.
 
@@ -261,7 +262,7 @@ class ChangeKeys:
     text: bytes = field(default=b"", repr=False)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RenewLink:
     """Replace the connection to a node by one with the present key; `inputs.LinkRenewed` answers."""
 
@@ -269,21 +270,21 @@ class RenewLink:
     pnn: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReadPublicAddresses:
     """Read the public_addresses file; `inputs.PublicAddressesRead` with this id answers."""
 
     read_id: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReadHomeNodes:
     """Read the home_nodes file; `inputs.HomeNodesRead` with this id answers."""
 
     read_id: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LookAtConfiguration:
     """Compare how the node runs with its files, or with a cluster file. `inputs.ConfigurationSeen` answers.
 
@@ -307,7 +308,7 @@ class LookAtConfiguration:
     quorum: Quorum = Quorum.NONE
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LookAtScripts:
     """Find out how an event's scripts ended when it last ran. `inputs.ScriptsSeen` answers."""
 
@@ -315,14 +316,14 @@ class LookAtScripts:
     event: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SetLogLevel:
     """Log lines up to this level (`LogLevel`)."""
 
     level: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SendKeepalive:
     """Send one keepalive to a connected node. Nodes without a guard need it to know that this one lives."""
 
@@ -330,7 +331,7 @@ class SendKeepalive:
     uptime_s: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class UpdateGuard:
     """What the guard has to know from now on; sent whenever something in it changes.
 
@@ -352,7 +353,7 @@ class UpdateGuard:
     far: tuple[tuple[int, int, bool], ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TakeLock:
     """Try to take the cluster lock. `inputs.LockAnswered` with this number answers; `LockLost` may follow.
 
@@ -364,14 +365,14 @@ class TakeLock:
     only_look: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DropLock:
     """Give the cluster lock back, or end the attempt to take it. No input about this attempt may follow."""
 
     attempt: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Fence:
     """Have a fence device switch a node off. `inputs.Fenced` answers.
 
@@ -383,7 +384,7 @@ class Fence:
     attempt: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class StopFence:
     """Give up fencing a node: it is back, or this node no longer leads.
 
@@ -393,7 +394,7 @@ class StopFence:
     pnn: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class CheckFence:
     """Ask all fence devices of a node whether it is on. `inputs.FenceChecked` with this id answers."""
 
@@ -402,7 +403,7 @@ class CheckFence:
     address: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RunEvent:
     """Run an event's scripts one after the other, by name. `inputs.EventEnded` with this id answers.
 
@@ -416,14 +417,14 @@ class RunEvent:
     timeout_s: float
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class StopEvent:
     """End an event's scripts, or do not start them. `inputs.EventEnded` then says that it was cancelled."""
 
     event_id: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TellAdministrator:
     """Run the administrator's notify.sh with this word.
 
@@ -435,7 +436,7 @@ class TellAdministrator:
     facts: tuple[tuple[str, str], ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class PutAddress:
     """Put an address on this interface, and take it from all others. `inputs.AddressDone` answers.
 
@@ -449,7 +450,7 @@ class PutAddress:
     interface: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RemoveAddress:
     """Take an address from an interface ("": from all) and end its connections. `inputs.AddressDone` answers.
 
@@ -463,7 +464,7 @@ class RemoveAddress:
     interface: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class HoldAnswers:
     """Let programs finish the requests of an address's clients at these ports, but hold the answers back.
 
@@ -475,7 +476,7 @@ class HoldAnswers:
     ports: tuple[int, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class PartFromClients:
     """After `HoldAnswers`: send the answers once programs have closed their connections.
 
@@ -487,7 +488,7 @@ class PartFromClients:
     address: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class AnnounceAddress:
     """Announce on the interface's network that the address is here: now, and twice again, 1.1 s apart.
 
@@ -500,21 +501,21 @@ class AnnounceAddress:
     connections: tuple[Connection, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class StopAnnouncing:
     """Stop what `AnnounceAddress` began."""
 
     address: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SendTickles:
     """Send a tickle to clients (`src`) of public addresses (`dst`), so that they notice the new node."""
 
     connections: tuple[Connection, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NotifyServiceManager:
     """Tell the service manager the state of the node, with `READY=1` once it is `ready`."""
 
@@ -522,7 +523,7 @@ class NotifyServiceManager:
     ready: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Exit:
     """Shut the process down with this exit code."""
 

@@ -11,29 +11,30 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from ctdbpy.core.quorum import Quorum
+from ctdbpy.values import immutable
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.packets import ReplyControl, ReqControl
 from ctdbpy.wire.structures import Connection
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Started:
     """The daemon has opened its sockets and persistent databases: the node may begin."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TimeElapsed:
     """The time that `Node.deadline_s` named has come. An early one does no harm."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ClockSet:
     """The host's wall clock was set. It is now a step's time plus `wall_offset_s`."""
 
     wall_offset_s: float
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ClientConnected:
     """A local program has connected to the Unix socket. The kernel has told its pid and uid.
 
@@ -46,7 +47,7 @@ class ClientConnected:
     program: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ClientGone:
     """A local program's connection has ended."""
 
@@ -54,7 +55,7 @@ class ClientGone:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ClientControlArrived:
     """A local program has sent a control, for this node or for others."""
 
@@ -62,7 +63,7 @@ class ClientControlArrived:
     control: ReqControl
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodeControlArrived:
     """Another node (or this one, by broadcast) has sent a control to this node."""
 
@@ -70,7 +71,7 @@ class NodeControlArrived:
     control: ReqControl
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReplyArrived:
     """Another node has answered a control of this node."""
 
@@ -78,7 +79,7 @@ class ReplyArrived:
     reply: ReplyControl
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class MessageArrived:
     """A message has arrived for a srvid that the core listens to (`effects.Listen`)."""
 
@@ -87,14 +88,14 @@ class MessageArrived:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LinkUp:
     """The link to a node works in both directions."""
 
     pnn: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LinkDown:
     """The link to a node broke. `reason` names the error and its likely cause."""
 
@@ -102,14 +103,14 @@ class LinkDown:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LinksSeen:
     """It has changed which links are secure, or what this node asks of its links."""
 
     states: LinkStates
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeepaliveArrived:
     """A node has sent a keepalive. version: (major << 16) | minor, or 0 if the node is too old to tell."""
 
@@ -118,7 +119,7 @@ class KeepaliveArrived:
     uptime_s: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class JobAnswered:
     """A worker has sent a part of its answer (`last=False`), or has ended (`last=True`).
 
@@ -133,7 +134,7 @@ class JobAnswered:
     error: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SessionLost:
     """The worker that kept a database frozen has died, so the database is not frozen any more.
 
@@ -145,7 +146,7 @@ class SessionLost:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TraverseEnded:
     """The engine has delivered the last record of a node's part of a traverse that was started here."""
 
@@ -153,7 +154,7 @@ class TraverseEnded:
     traverse_id: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ClientBehind:
     """Too much data waits to be read by a client (`behind`), or the client has caught up."""
 
@@ -161,7 +162,7 @@ class ClientBehind:
     behind: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RevokeWanted:
     """A record has to be written while the nodes in `nodes` have read-only copies of it.
 
@@ -175,7 +176,7 @@ class RevokeWanted:
     nodes: tuple[int, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodeAddress:
     """One line of the nodes file. Its position is the pnn; a commented line is a deleted node.
 
@@ -191,7 +192,7 @@ class NodeAddress:
     is_remote: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodesRead:
     """The nodes file was read (`effects.ReadNodes`). If that failed, `error` says why and `nodes` is empty.
 
@@ -206,7 +207,7 @@ class NodesRead:
     fences: bool | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class AgreementKept:
     """An agreement is on disk (`effects.KeepAgreement`). If writing failed, `error` says why."""
 
@@ -214,7 +215,7 @@ class AgreementKept:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeysRead:
     """The ids of the cluster keys that this node has now. `error`: what is wrong with the key file, or ""."""
 
@@ -231,7 +232,7 @@ class KeysGiven:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeysChanged:
     """The keys are on disk and in use (`effects.ChangeKeys`). If that failed, `error` says why."""
 
@@ -239,7 +240,7 @@ class KeysChanged:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LinkRenewed:
     """A new connection is in use (`effects.RenewLink`). If not, `error` says why, and the old one stays."""
 
@@ -247,7 +248,7 @@ class LinkRenewed:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class PublicAddress:
     """One line of the public_addresses file: an address, and the interfaces that may carry it."""
 
@@ -256,7 +257,7 @@ class PublicAddress:
     interfaces: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class PublicAddressesRead:
     """The public_addresses file was read. If that failed, `error` says why and `addresses` is empty."""
 
@@ -265,7 +266,7 @@ class PublicAddressesRead:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class HomeNodesRead:
     """The home_nodes file was read: pairs of address and node. If that failed, `error` says why."""
 
@@ -274,7 +275,7 @@ class HomeNodesRead:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ConfigurationSeen:
     """How the node would run (`effects.LookAtConfiguration`). `report` is a packed ConfigurationReport.
 
@@ -286,7 +287,7 @@ class ConfigurationSeen:
     names: tuple[tuple[int, str], ...] | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ScriptsSeen:
     """How an event's scripts ended (`effects.LookAtScripts`).
 
@@ -297,7 +298,7 @@ class ScriptsSeen:
     status: bytes | None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RecordsComplained:
     """The record engine has met a problem that only the core can decide on.
 
@@ -312,7 +313,7 @@ class RecordsComplained:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ShutdownAsked:
     """A signal or the service manager asks the node to shut down."""
 
@@ -338,7 +339,7 @@ class PeerState(Enum):
     SILENT = "silent"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class PeerStateChanged:
     """The guard sees a new state of another node. `text` says how it knows, with figures."""
 
@@ -347,7 +348,7 @@ class PeerStateChanged:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class HeartbeatsBlocked:
     """UDP heartbeats of a node to this port do not arrive (`is_blocked`), or arrive again.
 
@@ -359,7 +360,7 @@ class HeartbeatsBlocked:
     is_blocked: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SignaturesSeen:
     """A node signs its heartbeats from now on, or does not. Only told if this node has a cluster key."""
 
@@ -367,7 +368,7 @@ class SignaturesSeen:
     is_signed: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class HeartbeatsRefused:
     """The guard has refused heartbeats, `count` so far.
 
@@ -381,7 +382,7 @@ class HeartbeatsRefused:
     count: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LeaseLost:
     """Too few nodes confirm that they hear this one, or its leader does not. Others may go on without it.
 
@@ -392,12 +393,12 @@ class LeaseLost:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LeaseHeld:
     """Enough nodes confirm again that they hear this one, including its leader if another node leads."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Paused:
     """This host, or its guard, was paused for so long. What the node knows is that old."""
 
@@ -413,7 +414,7 @@ class LockOutcome(Enum):
     ERROR = "error"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LockAnswered:
     """An attempt to take the cluster lock (`effects.TakeLock`) has ended. `text` is for the log.
 
@@ -426,7 +427,7 @@ class LockAnswered:
     disk: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LockLost:
     """This node held the cluster lock and has lost it."""
 
@@ -434,7 +435,7 @@ class LockLost:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Fenced:
     """A node is certainly switched off (`effects.Fence`). If `error` is set, that is not known.
 
@@ -448,7 +449,7 @@ class Fenced:
     says: str = "that it is off"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DeviceState:
     """What a fence device says about a node: "on", "off", or "" if it was not asked. `error`: it cannot say.
 
@@ -461,7 +462,7 @@ class DeviceState:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FenceChecked:
     """The fence devices of a node have been asked (`effects.CheckFence`)."""
 
@@ -499,7 +500,7 @@ class DiskSight(Enum):
     SILENT = "silent"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DiskChanged:
     """This node's way to the shared disk has changed. `text` names the disk, and what is wrong with it."""
 
@@ -507,7 +508,7 @@ class DiskChanged:
     text: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DiskSeen:
     """Another node writes something else to the shared disk than before."""
 
@@ -515,7 +516,7 @@ class DiskSeen:
     sight: DiskSight
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class EventEnded:
     """The scripts of an event (`effects.RunEvent`) have run: all, or up to the first that failed.
 
@@ -531,7 +532,7 @@ class EventEnded:
     is_empty: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class AddressDone:
     """An operation on an address (the effect with this `deed_id`) is done. If it failed, `error` says why."""
 
@@ -539,7 +540,7 @@ class AddressDone:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ConnectionsEnded:
     """These connections ended when their address left this host. Their clients do not know it yet.
 
@@ -549,7 +550,7 @@ class ConnectionsEnded:
     connections: tuple[Connection, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LinkState:
     """An interface of this host. `is_up`: it is switched on and has a carrier."""
 
@@ -557,7 +558,7 @@ class LinkState:
     is_up: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class HostAddress:
     """An address on an interface of this host, in canonical form."""
 
@@ -566,7 +567,7 @@ class HostAddress:
     interface: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class HostSeen:
     """All interfaces of this host and the addresses on them: at the start, and soon after each change.
 
@@ -577,7 +578,7 @@ class HostSeen:
     addresses: tuple[HostAddress, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RivalSeen:
     """Another machine answers for an address that this host has.
 

@@ -19,6 +19,7 @@ from ctdbpy.core.node_history import NodeHistory
 from ctdbpy.core.ports import Records
 from ctdbpy.core.quorum import Agreement, Rule
 from ctdbpy.core.quorum import Quorum as Quorum
+from ctdbpy.values import immutable
 from ctdbpy.wire.constants import (
     BROADCAST_ACTIVE,
     BROADCAST_ALL,
@@ -54,7 +55,7 @@ HEARD: Final = (PeerState.LIVE, PeerState.STILL)
 NOBODY: Final = UNKNOWN_PNN
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FoundDatabase:
     """A persistent database that was on disk at the start. `unhealthy` says what is wrong with it, or ""."""
 
@@ -62,7 +63,7 @@ class FoundDatabase:
     unhealthy: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodeConfig:
     """What a node starts with.
 

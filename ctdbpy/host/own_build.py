@@ -52,7 +52,7 @@ class OwnBuild:
                     problems.append(f"'{directory}' is mounted noexec")
                     continue
                 root.mkdir(mode=0o700)
-                _copy(Path(ctdbpy.__path__[0]), root / "ctdbpy")
+                _copy(ctdbpy.__path__[0], str(root / "ctdbpy"))
             except OSError as error:
                 shutil.rmtree(root, ignore_errors=True)
                 problems.append(f"'{directory}': {error.strerror}")
@@ -73,16 +73,16 @@ def _import_from(root: Path) -> None:
             module.__path__ = [str(root.joinpath(*name.split(".")))]
 
 
-def _copy(source: Path, target: Path) -> None:
+def _copy(source: str, target: str) -> None:
     """Copy everything that can be imported, with its times: Python compares them with compiled files."""
-    target.mkdir(mode=0o700)
+    os.mkdir(target, 0o700)
     with os.scandir(source) as entries:
         for entry in entries:
             if entry.is_dir():
                 if entry.name not in _LEFT_OUT:
-                    _copy(Path(entry.path), target / entry.name)
+                    _copy(entry.path, f"{target}/{entry.name}")
             elif entry.name.endswith(_SUFFIXES):
-                _copy_file(entry.path, str(target / entry.name))
+                _copy_file(entry.path, f"{target}/{entry.name}")
 
 
 def _copy_file(source: str, target: str) -> None:

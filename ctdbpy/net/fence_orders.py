@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from enum import Enum
 from typing import Any, Final
+
+from ctdbpy.values import immutable
 
 #: Directions of the mailboxes.
 TO_FENCER: Final = 0
@@ -28,7 +30,7 @@ class Deed(Enum):
     STATUS = "status"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Device:
     """A built-in device, as `ctdbpy.fencer.devices` needs it.
 
@@ -41,7 +43,7 @@ class Device:
     secrets: tuple[tuple[str, str], ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Hello:
     """The devices, which orders name by their position."""
 
@@ -49,7 +51,7 @@ class Hello:
     realtime: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Order:
     """Use a device."""
 
@@ -59,14 +61,14 @@ class Order:
     limit_s: float
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Stop:
     """Give up an order. It is still answered."""
 
     number: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Answer:
     """The end of an order: `state` is "on" or "off", or `error` says why that is not known."""
 
@@ -75,7 +77,7 @@ class Answer:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Note:
     """A line for the log. done: what it reports has worked."""
 
@@ -83,7 +85,7 @@ class Note:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DiskHello:
     """The shared disk of the disk heartbeat. An order's device is the number of a node.
 
@@ -95,7 +97,7 @@ class DiskHello:
     realtime: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DiskTell:
     """The node's state. nodes: how many blocks to read. still: it has given up records and addresses."""
 
@@ -103,19 +105,19 @@ class DiskTell:
     still: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DiskEnd:
     """The daemon shuts down in the orderly way."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DiskWorked:
     """All blocks were read and this node's block is written; or `error` says why not."""
 
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DiskSaw:
     """The sight of another node has changed, to a value of `core.inputs.DiskSight`."""
 

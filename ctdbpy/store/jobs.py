@@ -39,12 +39,12 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final
 
 from ctdbpy.errors import ProtocolError
 from ctdbpy.store.bulk import LMASTER_ANY
+from ctdbpy.values import immutable
 
 _REQUEST: Final = struct.Struct("=IIBBHII")
 _ANSWER: Final = struct.Struct("=IIiI")
@@ -98,7 +98,7 @@ class Kind(IntEnum):
     FREE_AREAS = 22
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Database:
     """The database that a job works on, with the flags of the daemon's handle.
 
@@ -113,7 +113,7 @@ class Database:
     is_frozen: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Traverse:
     """Read all records; from a volatile database only those with `owner` as dmaster.
 
@@ -130,7 +130,7 @@ class Traverse:
         return _TRAVERSE.pack(self.reqid, self.owner, self.with_empty, self.limit)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Pull:
     """Read all records for a recovery, or only those that belong to `lmaster` in the map `lmasters`."""
 
@@ -143,7 +143,7 @@ class Pull:
         return _PULL.pack(self.lmaster, self.limit, len(self.lmasters)) + _pack_map(self.lmasters)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Buffer:
     """A rec_buffer to be stored on node `pnn`."""
 
@@ -159,21 +159,21 @@ class _Buffer:
         return _STORE.pack(self.pnn, len(self.lmasters)) + _pack_map(self.lmasters)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Push(_Buffer):
     """Store a rec_buffer in the transaction of a frozen database, by the rules of recovery."""
 
     kind: ClassVar[Kind] = Kind.PUSH
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Update(_Buffer):
     """Store a rec_buffer by the rules of UPDATE_RECORD: see `bulk.update_records`."""
 
     kind: ClassVar[Kind] = Kind.UPDATE
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Gather:
     """Begin to merge the copies of all nodes. with_own: add all records of this node's file first."""
 
@@ -185,14 +185,14 @@ class Gather:
         return _SCAN.pack(self.pnn, self.with_own)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Merge(_Buffer):
     """Add a rec_buffer from node `pnn` to the merge that `Gather` began."""
 
     kind: ClassVar[Kind] = Kind.MERGE
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Spread:
     """Return the merged records, with `pnn` as dmaster, for the other nodes; store them here, too."""
 
@@ -205,7 +205,7 @@ class Spread:
         return _PULL.pack(self.pnn, self.limit, len(self.lmasters)) + _pack_map(self.lmasters)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class VacuumScan:
     """Read the keys and headers of empty records with `pnn` as dmaster."""
 
@@ -217,7 +217,7 @@ class VacuumScan:
         return _SCAN.pack(self.pnn, self.limit)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Plain:
     """A job without parameters; STOP stops the job with the request's id."""
 
@@ -234,7 +234,7 @@ _BUFFERS: Final[dict[Kind, type[Push] | type[Update] | type[Merge]]] = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Request:
     """A job for a worker."""
 
@@ -259,7 +259,7 @@ class Request:
         return head + path + body, buffer
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Answer:
     """A part of a job's answer, or its end."""
 

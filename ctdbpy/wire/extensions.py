@@ -7,17 +7,17 @@ Source: docs/protocol.md, "Own controls and messages".
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
+from ctdbpy.values import immutable
 from ctdbpy.wire.addresses import Connection, SockAddr
 from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DbGeneration(Numbers):
     """The last recovery of a node's copy of a database; INVALID_GENERATION if there is no valid one."""
 
@@ -28,7 +28,7 @@ class DbGeneration(Numbers):
     generation: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DbGenerations(Structure):
     """The generations of all databases that a node has attached."""
 
@@ -50,7 +50,7 @@ ACCOUNT_MAX: Final = 16
 _KIND_MAX: Final = 16
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Reason(Structure):
     """Something that happened to a node, and why.
 
@@ -104,7 +104,7 @@ def reason_text(text: str) -> str:
     return data[: REASON_TEXT_MAX - 3].decode(errors="ignore") + "…"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Reasons(Structure):
     entries: tuple[Reason, ...] = ()
 
@@ -116,7 +116,7 @@ class Reasons(Structure):
         return cls(read_list(reader, Reason, Reason.SIZE_MIN))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReasonReport(Structure):
     """Why nodes are in their present state (`standing`), and what led to it (`events`, the newest last)."""
 
@@ -132,7 +132,7 @@ class ReasonReport(Structure):
         return cls(Reasons.read(reader), Reasons.read(reader))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class EventsWanted(Numbers):
     """Asks a node for its own events with a number above `after`.
 
@@ -146,7 +146,7 @@ class EventsWanted(Numbers):
     wait_ms: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodeEvent(Structure):
     """An event with the number that its node gave it. No other event of that node ever has this number."""
 
@@ -168,7 +168,7 @@ class NodeEvent(Structure):
 EVENTS_TOLD_MAX: Final = 200
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodeEvents(Structure):
     """Events of one node, in the order of their numbers.
 
@@ -188,7 +188,7 @@ class NodeEvents(Structure):
         return cls(forgotten, read_list(reader, NodeEvent, NodeEvent.SIZE_MIN))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Placement(Structure):
     """Why a public address is where it is.
 
@@ -209,7 +209,7 @@ class Placement(Structure):
         return cls(SockAddr.read(reader), Reason.read(reader))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Placements(Structure):
     """The placements of several addresses.
 
@@ -233,7 +233,7 @@ class Placements(Structure):
 CONNECTIONS_NAMED_MAX: Final = 100
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ServedConnections(Structure):
     """How many client connections to public addresses a node's programs serve, and the first of them."""
 
@@ -273,7 +273,7 @@ class ConfigurationAction(IntEnum):
     """Store the cluster file, if the node can use it."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ConfigurationRequest(Structure):
     """A request about a node's configuration.
 
@@ -298,7 +298,7 @@ class ConfigurationRequest(Structure):
         return cls(action, text, _read_text(reader, "replaces", REASON_TEXT_MAX) if reader.remaining else "")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ConfigurationReport(Structure):
     """A node's running configuration, and the one that it would have with the files or text in question.
 

@@ -7,10 +7,10 @@ Source: docs/protocol.md, "Own controls and messages".
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, Self
 
+from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 
@@ -27,7 +27,7 @@ class LeftOut(IntEnum):
     GIVEN_UP = 2
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Silence(Numbers):
     """For how long a node has not confirmed to another one that it hears it, and that one's watchdog.
 
@@ -42,7 +42,7 @@ class Silence(Numbers):
     watchdog_ms: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Silences(Structure):
     """One entry for each other node."""
 
@@ -60,7 +60,7 @@ class Silences(Structure):
         return cls(read_entries(reader, Silence, number))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FenceState(Structure):
     """What a fence device of node `pnn` has answered.
 
@@ -89,7 +89,7 @@ class FenceState(Structure):
         return cls(wall_us, pnn, level, *texts)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FenceStates(Structure):
     """What a node knows about the fence devices of the others."""
 

@@ -10,6 +10,7 @@ import struct
 from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
+from ctdbpy.values import immutable
 from ctdbpy.wire.addresses import SockAddr
 from ctdbpy.wire.buffers import Reader, Writer, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
@@ -40,7 +41,7 @@ class Timeval(Numbers):
 NEVER: Final = Timeval()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class VnnMap(Structure):
     """The lmasters, and the generation of the recovery that chose them."""
 
@@ -58,7 +59,7 @@ class VnnMap(Structure):
         return cls(generation, tuple(reader.u32("map") for _ in range(size)))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodeEntry(Structure):
     """A node of the nodes file; a deleted one keeps its number and has the address 0.0.0.0."""
 
@@ -77,7 +78,7 @@ class NodeEntry(Structure):
         return cls(reader.u32("pnn"), reader.u32("flags"), SockAddr.read(reader))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodeMap(Structure):
     nodes: tuple[NodeEntry, ...] = ()
 
@@ -89,7 +90,7 @@ class NodeMap(Structure):
         return cls(read_list(reader, NodeEntry, NodeEntry.SIZE))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodeFlagChange(Numbers):
     SIZE: ClassVar[int] = 12
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=III")
@@ -99,7 +100,7 @@ class NodeFlagChange(Numbers):
     old_flags: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class BanState(Numbers):
     """A node and the seconds for which it is banned; 0 if it is not, or to end its ban."""
 
@@ -110,7 +111,7 @@ class BanState(Numbers):
     time_s: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Uptime(Structure):
     SIZE: ClassVar[int] = 64
 
@@ -128,7 +129,7 @@ class Uptime(Structure):
         return cls(Timeval.read(reader), Timeval.read(reader), Timeval.read(reader), Timeval.read(reader))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ElectionMessage(Structure):
     """A candidate's claim to lead: more connected nodes win, then the earlier `priority_time`."""
 
@@ -151,7 +152,7 @@ class ElectionMessage(Structure):
         return cls(num_connected, Timeval.read(reader), reader.u32("pnn"), reader.u32("node_flags"))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SrvidMessage(Numbers):
     """Where to send the answer to a message; srvid 0 if none is wanted."""
 
@@ -162,7 +163,7 @@ class SrvidMessage(Numbers):
     srvid: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DisableMessage(Numbers):
     """Ask the leader to run no takeover runs or recoveries for some seconds; 0 allows them again."""
 

@@ -16,6 +16,7 @@ from functools import cached_property
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
+from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries, write_list
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.extensions import reason_text
@@ -173,7 +174,7 @@ def _text(reader: Reader, limit: int) -> str:
     return decode_text(reader.take(length, "text"))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Profiles(Structure):
     """The profiles of several nodes."""
 

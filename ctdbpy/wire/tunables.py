@@ -9,14 +9,15 @@ ctdb/common/tunable.c and ctdb-tunables(7).
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from typing import ClassVar, Final, Self
 
+from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, pack_numbers
 from ctdbpy.wire.codecs import Structure
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TunableSpec:
     """The description of a tunable.
 
@@ -46,7 +47,7 @@ class TunableSpec:
         return f"{value} is more than {self.most}" if value > self.most else ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Tunables(Structure):
     """The values of all tunables. The defaults here are the defaults everywhere.
 

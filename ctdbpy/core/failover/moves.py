@@ -14,11 +14,11 @@ Source: docs/reference 7.14, 7.17.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.failover.allocation import Address, Plan
 from ctdbpy.core.failover.slices import DECODED, Sliced, at_once
+from ctdbpy.values import immutable
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.structures import PublicIp, SockAddr
 
@@ -33,7 +33,7 @@ _WORDS: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Answer:
     """A connected node's answers to GET_PUBLIC_IPS: all addresses it knows, and those it could serve now."""
 
@@ -42,7 +42,7 @@ class Answer:
     available: tuple[PublicIp, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Survey:
     """All answers together. `holders` has, for each address, the nodes that say that they have it."""
 
@@ -63,7 +63,7 @@ class Survey:
         )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Transfer:
     """The orders for one address: some nodes release it, then one takes it.
 

@@ -9,7 +9,6 @@ Source: docs/reference 7.14; docs/allocation.md.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from itertools import count
 from typing import Final
 
@@ -31,6 +30,7 @@ from ctdbpy.core.requests import Reply
 from ctdbpy.core.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, Routing
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
+from ctdbpy.values import immutable
 from ctdbpy.wire.constants import ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import PublicIpList
@@ -41,7 +41,7 @@ NOTES_MAX: Final = 20
 SURVEYS_MAX: Final = 3
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Decision:
     """The nodes that were asked, their answers, and the plan made from these."""
 

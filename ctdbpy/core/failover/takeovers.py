@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel, Unlisten
@@ -23,6 +22,7 @@ from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Quorum, State
+from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import I32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, Capability, NodeFlag, RunState
 from ctdbpy.wire.srvids import SRVID_SERVER_RANGE, SRVID_TAKEOVER_RUN, in_range, srvid_of_server
@@ -49,7 +49,7 @@ AGAIN_MAX_S: Final = 30.0
 HAND_OVER_AGAIN_S: Final = 0.5
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Request:
     message: SrvidMessage
     at_s: float

@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.core.inputs import DiskSight, DiskState
+from ctdbpy.values import immutable
 from ctdbpy.wire.disk_slots import GivenUp, GiveUp, Slot, SlotFlag
 
 #: A node writes its block this often, as OCFS2's nodes do. It writes at once if it has something to tell.
@@ -43,7 +44,7 @@ def judge(silent_s: float, threshold: int) -> DiskState:
     return DiskState.SLOW if silent_s >= SLOW_S else DiskState.WORKS
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Seen:
     """The disk says something new about another node."""
 
@@ -51,19 +52,19 @@ class Seen:
     sight: DiskSight
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Confirmed:
     """A node has given up its records and addresses, as request `number` asked."""
 
     number: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Rival:
     """Another host writes into this node's block."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class EndDaemon:
     """Others have asked this node to give up, and its daemon does not."""
 

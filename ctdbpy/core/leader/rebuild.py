@@ -16,7 +16,6 @@ Source: docs/reference 7.10.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
 
@@ -29,6 +28,7 @@ from ctdbpy.core.leader.remote_copies import Fetched
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
+from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import U32, U64, Str0
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control
@@ -48,7 +48,7 @@ _NO_REMOTE: Final[Mapping[int, Fetched]] = MappingProxyType({})
 _NO_COPIES: Final[Mapping[int, frozenset[int]]] = MappingProxyType({})
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DatabaseToRebuild:
     """A database to rebuild: its kind, and the nodes that have it attached already."""
 

@@ -7,12 +7,12 @@ Source: docs/reference 7.9, steps 15 to 22.
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
 
+from ctdbpy.values import immutable
 from ctdbpy.wire.constants import Capability, NodeFlag, RecoveryMode
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NodeView:
     """What one connected node reports about itself."""
 

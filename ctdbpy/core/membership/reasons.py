@@ -13,7 +13,7 @@ Source: docs/protocol.md, "Own controls and messages".
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
@@ -21,6 +21,7 @@ from ctdbpy.core.node_history import FLAGS, SAYS_SO, SUSPENDED, TROUBLE
 from ctdbpy.core.requests import Request
 from ctdbpy.core.state import Client, Quorum, State
 from ctdbpy.errors import ProtocolError
+from ctdbpy.values import immutable
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ACCOUNT_MAX
@@ -56,7 +57,7 @@ _LEAVING: Final = "leaving"
 _ORDER_LIMIT_S: Final = 10.0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Order:
     text: str
     until_s: float

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from ctdbpy.core.effects import JobKind, LogLevel
@@ -22,6 +21,7 @@ from ctdbpy.core.requests import OK, Reply, refuse
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Database, Freeze, State
 from ctdbpy.errors import ProtocolError
+from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.controls import Control
@@ -45,7 +45,7 @@ _READ_ONLY: Final = int(RecordFlag.RO_FLAGS)
 _HAS_COPIES: Final = int(RecordFlag.MIGRATED_WITH_DATA)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Sorted:
     """Empty records by what has to be done: delete here, ask other nodes first, or leave to their lmaster.
 

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A class with `@immutable` behaves as one with `@dataclass(frozen=True, slots=True)`."""
+
+from __future__ import annotations
+
+import pickle
+from dataclasses import FrozenInstanceError, asdict, dataclass, field, replace
+from typing import ClassVar
+
+import pytest
+
+from ctdbpy.values import immutable
+
+
+@immutable
+class Nothing:
+    pass
+
+
+@immutable
+class Node:
+    SIZE: ClassVar[int] = 4
+
+    pnn: int
+
+
+@immutable
+class Named(Node):
+    name: str = "nameless"
+
+
+@dataclass(frozen=True, slots=True)
+class Usual:
+    pnn: int
+    name: str = "nameless"
+
+
+def test_fields_are_given_by_place_by_name_or_by_default() -> None:
+    assert asdict(Named(1)) == {"pnn": 1, "name": "nameless"}
+    assert Named(1, "a") == Named(name="a", pnn=1) == replace(Named(1), name="a")
+    with pytest.raises(TypeError, match=r"Named.__init__\(\) missing .* 'pnn'"):
+        Named()
+
+
+def test_text_and_hash_are_those_of_a_dataclass() -> None:
+    assert repr(Named(1)) == repr(Usual(1)).replace("Usual", "Named")
+    assert hash(Named(1)) == hash(Usual(1))
+    assert (hash(Node(1)), hash(Nothing())) == (hash((1,)), hash(()))
+
+
+def test_values_are_equal_only_with_the_same_class_and_fields() -> None:
+    assert Nothing() == Nothing()
+    assert Named(1) not in (Named(2), Named(1, "a"), Node(1), Usual(1), (1, "nameless"))
+
+
+def test_a_value_cannot_be_changed() -> None:
+    with pytest.raises(FrozenInstanceError):
+        Named(1).pnn = 2
+    with pytest.raises(FrozenInstanceError):
+        del Named(1).name
+    assert not hasattr(Named(1), "__dict__")
+
+
+def test_a_value_can_be_matched_and_pickled() -> None:
+    match pickle.loads(pickle.dumps(Named(1, "a"))):
+        case Named(1, "a"):
+            return
+    pytest.fail("no match")
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        {"__annotations__": {"nodes": "list[int]"}, "nodes": field(default_factory=list)},
+        {"__annotations__": {"one": "int", "two": "int"}, "one": 1},
+        {"__post_init__": lambda self: None},
+    ],
+)
+def test_a_class_that_needs_more_is_refused(body: dict[str, object]) -> None:
+    with pytest.raises(TypeError):
+        immutable(type("Refused", (), body))
