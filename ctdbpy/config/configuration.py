@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ctdbpy.config.cluster_file import ClusterFile, ClusterNode, ScriptOption
-from ctdbpy.config.cluster_reader import read_cluster, read_what_is_right
 from ctdbpy.config.cluster_settings import own_node, public_addresses_for, settings_for, tunables_for
 from ctdbpy.config.fence_devices import Levels
 from ctdbpy.config.fences import (
@@ -78,7 +77,7 @@ def load_cluster(text: str, source: str, paths: Paths, *, number: int | None = N
 
     Raises ConfigError.
     """
-    file = read_cluster(text, source)
+    file = _read_cluster(text, source)
     node = own_node(file, paths.own_node) if number is None else file.node(number)
     if node is None:
         line = next((each.line for each in file.nodes if each.number == number), 0)
@@ -92,6 +91,8 @@ def load_cluster(text: str, source: str, paths: Paths, *, number: int | None = N
 
 def cluster_problems(text: str, source: str, paths: Paths) -> list[str]:
     """All mistakes in a cluster file as seen from this host, even if some of them hide others."""
+    from ctdbpy.config.cluster_reader import read_what_is_right
+
     try:
         file, problems = read_what_is_right(text, source)
     except ConfigError as error:
@@ -152,7 +153,14 @@ def load_cluster_nodes(paths: Paths) -> tuple[NodeAddress, ...]:
     text = read_text(paths.cluster)
     if text is None:
         raise ConfigError(f"cannot read '{paths.cluster}': there is no such file")
-    return read_cluster(text, str(paths.cluster)).node_addresses()
+    return _read_cluster(text, str(paths.cluster)).node_addresses()
+
+
+def _read_cluster(text: str, source: str) -> ClusterFile:
+    # Imported only here: YAML takes a tenth of the daemon's start, and upstream's files do not need it.
+    from ctdbpy.config.cluster_reader import read_cluster
+
+    return read_cluster(text, source)
 
 
 def load_files(paths: Paths) -> Configuration:

@@ -51,8 +51,9 @@ def start_helper(
     The helper gets its end as standard input. `select` in the helper takes only descriptors below 1024, and a
     daemon with a thousand clients has none of these free.
     """
-    # -P: import nothing from the working directory. PYTHONPATH has the daemon's own package.
-    argv = (sys.executable, "-P", "-m", module, "0")
+    # Import nothing from the working directory (-P) or from site-packages (-S): helpers need only the
+    # daemon's own package, which PYTHONPATH has.
+    argv = (sys.executable, "-S", "-P", "-m", module, "0")
     environ = {**os.environ, **(environ or {}), "PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
     try:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
