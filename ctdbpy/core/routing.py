@@ -25,6 +25,8 @@ NOT_CONNECTED: Final = "ctdb_control to disconnected node"
 TIMED_OUT: Final = "ctdb_control timed out"
 DISCONNECTED: Final = "node is disconnected"
 
+# A plain number, because testing an IntFlag takes ten times as long.
+_NOREPLY: Final = int(ControlFlag.NOREPLY)
 _ABOUT_PROCESSES: Final = (Control.PROCESS_EXISTS, Control.CHECK_PID_SRVID)
 
 # Request ids start and wrap as upstream's do, so that network traces of mixed clusters look alike.
@@ -60,7 +62,7 @@ class Routing:
     def client_control(self, client: Client, control: ReqControl) -> None:
         """A local program has sent a control, for any node."""
         state = self._state
-        wants_reply = not control.flags & ControlFlag.NOREPLY
+        wants_reply = not control.flags & _NOREPLY
         destnode = state.pnn if control.destnode == CURRENT_NODE else control.destnode
         asker = ClientAsker(client.client_id, control.reqid) if wants_reply else None
         if destnode in BROADCASTS:
@@ -74,7 +76,7 @@ class Routing:
 
     def node_control(self, pnn: int, control: ReqControl) -> None:
         """Another node has sent a control to this one."""
-        asker = None if control.flags & ControlFlag.NOREPLY else NodeAsker(pnn, control.reqid)
+        asker = None if control.flags & _NOREPLY else NodeAsker(pnn, control.reqid)
         self.inbox.append(Request(control, pnn, None, asker))
 
     def reply_arrived(self, pnn: int, reply: ReplyControl) -> bool:

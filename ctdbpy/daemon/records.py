@@ -3,16 +3,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import TypeVar
 
 from ctdbpy.core.ports import Busy
 from ctdbpy.store.databases import DatabaseKind, file_name, open_database
 from ctdbpy.store.engine import Engine
 from ctdbpy.store.tdb import CLEAR_IF_FIRST, NOLOCK, NOSYNC, Tdb
 from ctdbpy.wire.constants import BROADCASTS, DbFlag
+
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,25 +151,22 @@ class LocalRecords(Engine):
 
     def delete_if_unchanged(self, db_id: int, key: bytes, header: bytes) -> bool:
         """For vacuuming: delete an empty record that still has this header."""
-        with self._freeing(db_id):
-            return super().delete_if_unchanged(db_id, key, header)
+        return self._freeing(super().delete_if_unchanged, db_id, key, header)
 
     def try_delete(self, db_id: int, key: bytes, rsn: int) -> bool:
         """For vacuuming: delete this node's old copy."""
-        with self._freeing(db_id):
-            return super().try_delete(db_id, key, rsn)
+        return self._freeing(super().try_delete, db_id, key, rsn)
 
-    @contextmanager
-    def _freeing(self, db_id: int) -> Iterator[None]:
-        """Have deleted records give their room back to the whole file.
+    def _freeing(self, delete: Callable[[int, bytes, _T], bool], db_id: int, key: bytes, which: _T) -> bool:
+        """Delete a record so that it gives its room back to the whole file.
 
-        Otherwise they stay in their chains, and keep the free areas between them from being merged. The file
-        then grows, and each store searches thousands of small areas.
+        Otherwise deleted records stay in their chains, and keep the free areas between them from being
+        merged. The file then grows, and each store searches thousands of small areas.
         """
         tdb = self.tdb(db_id)
         tdb.set_max_dead(0)
         try:
-            yield
+            return delete(db_id, key, which)
         finally:
             tdb.set_max_dead(self._layout.max_dead)
 

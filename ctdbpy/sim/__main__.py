@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 from collections.abc import Iterable, Iterator
 from functools import partial
@@ -20,6 +21,8 @@ SHOWN_MAX: Final = 10
 FAILED_MAX: Final = 100
 #: Progress is printed each time that this many runs are done.
 PROGRESS_EVERY: Final = 100
+#: New objects until Python searches for garbage.
+COLLECT_AFTER: Final = 50_000
 
 
 def main() -> int:
@@ -68,6 +71,9 @@ def main() -> int:
     )
     parser.add_argument("--update", action="store_true", help="write what happened into the scenario's file")
     options = parser.parse_args()
+    # Collections need not search the modules again and again.
+    gc.freeze()
+    gc.set_threshold(COLLECT_AFTER)
     if options.scenario:
         return _play(options.scenario, update=options.update)
     only = tuple(name for name in options.only.split(",") if name)

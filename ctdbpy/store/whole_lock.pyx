@@ -55,9 +55,13 @@ cdef extern from * nogil:
     bint CAN_READ_MUTEXES
     bint is_taken(pthread_mutex_t *mutex)
     void full_barrier "__sync_synchronize"()
+    void prefetch "__builtin_prefetch"(const void *address)
     int pthread_mutex_trylock(pthread_mutex_t *mutex)
     int pthread_mutex_consistent(pthread_mutex_t *mutex)
     int pthread_mutex_unlock(pthread_mutex_t *mutex)
+
+cdef enum:
+    MUTEXES_A_PAGE = 102
 
 
 cdef class WholeLock:
@@ -115,6 +119,8 @@ cdef class WholeLock:
         cdef pthread_mutex_t *first = &self.mutexes.free_list + 1
         cdef uint32_t number
         for number in range(self.chains):
+            # A page ahead, because the processor does not look beyond the present one. This never faults.
+            prefetch(first + number + MUTEXES_A_PAGE)
             if is_taken(first + number):
                 return False
         return True

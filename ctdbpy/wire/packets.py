@@ -336,12 +336,12 @@ def decode(data: Buffer) -> Packet:
         ProtocolError: it is not a whole packet of this protocol and version, the operation is unknown, or
             lengths in its body reach beyond its end.
     """
-    header = decode_header(data)
-    kind = _PACKETS.get(header.operation)
+    length, operation, common = _front(data)
+    _check_length(length, data)
+    kind = _PACKETS.get(operation)
     if kind is None:
-        raise ProtocolError(f"cannot decode packet: its operation {header.operation} is unknown")
-    body = Reader(memoryview(data)[HEADER_SIZE:], kind.__name__)
-    return kind._read((header.generation, header.destnode, header.srcnode, header.reqid), body)
+        raise ProtocolError(f"cannot decode packet: its operation {operation} is unknown")
+    return kind._read(common, Reader(memoryview(data)[HEADER_SIZE:], kind.__name__))
 
 
 def decode_header(data: Buffer) -> Header:
@@ -351,11 +351,13 @@ def decode_header(data: Buffer) -> Header:
         ProtocolError: `data` is not one whole packet of this protocol and version.
     """
     header = peek_header(data)
-    if header.length != len(data):
-        raise ProtocolError(
-            f"cannot decode packet: its length is {header.length}, but {len(data)} bytes are here"
-        )
+    _check_length(header.length, data)
     return header
+
+
+def _check_length(length: int, data: Buffer) -> None:
+    if length != len(data):
+        raise ProtocolError(f"cannot decode packet: its length is {length}, but {len(data)} bytes are here")
 
 
 def peek_header(data: Buffer) -> Header:
@@ -364,6 +366,12 @@ def peek_header(data: Buffer) -> Header:
     Raises:
         ProtocolError: no packet of this protocol and version begins here.
     """
+    length, operation, common = _front(data)
+    return Header(length, operation, *common)
+
+
+def _front(data: Buffer) -> tuple[int, int, Common]:
+    """Length, operation and the other fields of the header."""
     length, magic, version, generation, operation, destnode, srcnode, reqid = unpack_numbers(
         _HEADER, data, 0, "packet"
     )
@@ -371,7 +379,7 @@ def peek_header(data: Buffer) -> Header:
         raise ProtocolError(f"cannot decode packet: its magic is {magic:#x}, not {MAGIC:#x}")
     if version != VERSION:
         raise ProtocolError(f"cannot decode packet: its version is {version}, not {VERSION}")
-    return Header(length, operation, generation, destnode, srcnode, reqid)
+    return length, operation, (generation, destnode, srcnode, reqid)
 
 
 def peek_length(buf: Buffer) -> int | None:

@@ -39,7 +39,7 @@ def test_fields_are_given_by_place_by_name_or_by_default() -> None:
     assert asdict(Named(1)) == {"pnn": 1, "name": "nameless"}
     assert Named(1, "a") == Named(name="a", pnn=1) == replace(Named(1), name="a")
     with pytest.raises(TypeError, match=r"Named.__init__\(\) missing .* 'pnn'"):
-        Named()
+        Named()  # type: ignore[call-arg]
 
 
 def test_text_and_hash_are_those_of_a_dataclass() -> None:
@@ -55,7 +55,7 @@ def test_values_are_equal_only_with_the_same_class_and_fields() -> None:
 
 def test_a_value_cannot_be_changed() -> None:
     with pytest.raises(FrozenInstanceError):
-        Named(1).pnn = 2
+        Named(1).pnn = 2  # type: ignore[misc]
     with pytest.raises(FrozenInstanceError):
         del Named(1).name
     assert not hasattr(Named(1), "__dict__")

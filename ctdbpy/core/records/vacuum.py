@@ -32,6 +32,8 @@ _T = TypeVar("_T")
 #: Records handled between two pauses: about a millisecond of work.
 STEP: Final = 200
 _PAUSE_S: Final = 0.005
+#: A database may be vacuumed earlier by this part of the interval.
+_EARLY_PART: Final = 0.05
 #: How often to check whether a requested record has arrived.
 _LOOK_S: Final = 0.05
 #: How often at most, in one run. A record that is in use again may stay away, and other databases wait.
@@ -108,7 +110,9 @@ class Vacuum:
 
     def wake(self, now_s: float) -> None:
         """Start runs for the databases that are due."""
-        due = [db_id for db_id, due_s in self._due_s.items() if due_s <= now_s]
+        # With those that are due very soon, so that hundreds of databases do not each need a step.
+        until_s = now_s + self._interval_s * _EARLY_PART
+        due = [db_id for db_id, due_s in self._due_s.items() if due_s <= until_s]
         self._due_s.update(dict.fromkeys(due, now_s + self._interval_s))
         self._first_s = min(self._due_s.values(), default=None)
         if not self._turns:
