@@ -34,6 +34,7 @@ from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.membership.serve_lease import ServeLease
 from ctdbpy.core.quorum import Agreement
 from ctdbpy.core.records.commits import Commits
+from ctdbpy.core.records.freezes import Freezes
 from ctdbpy.core.requests import OK, Reply
 from ctdbpy.core.state import Client as CoreClient
 from ctdbpy.core.state import Database, State
@@ -328,6 +329,10 @@ def who_has_no_records_yet_counts(patch: pytest.MonkeyPatch) -> None:
 def banned_nodes_count_for_a_new_majority(patch: pytest.MonkeyPatch) -> None:
     right = Agreeing._obstacle
     patch.setattr(Agreeing, "_obstacle", lambda self, own, _: right(self, own, self._state.connected()))
+
+
+def late_databases_are_not_frozen(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Freezes, "_freeze_late_ones", lambda _self: None)
 
 
 def one_look_at_the_lock_is_proof(patch: pytest.MonkeyPatch) -> None:

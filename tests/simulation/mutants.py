@@ -361,6 +361,7 @@ TABLE: tuple[Mutant, ...] = (
         for patch, checker, seed in (
             (mistakes.one_look_at_the_lock_is_proof, "ComesToRest", 200981),
             (mistakes.banned_nodes_count_for_a_new_majority, "TransactionsLast", 400421),
+            (mistakes.late_databases_are_not_frozen, "FencedFirst", 502663),
         )
     ),
 )

@@ -67,6 +67,7 @@ class Freezes:
         self._empty: set[int] = set()
         self._departures_seen = 0
         self._suspensions_seen = 0
+        self._attaches_seen = 0
 
     def settle(self) -> None:
         """Freeze all databases if this node has just been banned, stopped or suspended."""
@@ -78,6 +79,21 @@ class Freezes:
         if self._suspensions_seen != state.lease.suspensions:
             self._suspensions_seen = state.lease.suspensions
             self._runner.spawn("suspend", self.freeze_all_keeping_records())
+        if self._attaches_seen != state.attaches:
+            self._attaches_seen = state.attaches
+            self._freeze_late_ones()
+
+    def _freeze_late_ones(self) -> None:
+        """Freeze databases that another node attached just as this one left.
+
+        Otherwise this node would never count as still, and recoveries would wait for it.
+        """
+        state = self._state
+        if state.departures and state.is_inactive:
+            for database in state.databases.values():
+                if database.freeze is Freeze.THAWED:
+                    database.is_invalid = database.is_volatile
+                    self._runner.spawn("freeze", self.freeze(database))
 
     async def in_turn(
         self, database: Database, act: Callable[[], Reply | Coroutine[Any, Any, Reply]]

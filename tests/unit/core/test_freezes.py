@@ -165,6 +165,15 @@ def test_volatile_records_of_an_inactive_node_are_ignored() -> None:
     assert harness.ask(Control.DB_PULL, PullDbExt(db_id, LMASTER_ANY, SRVID).pack()).data == U32.pack(0)
 
 
+def test_a_database_that_another_node_attaches_is_frozen_on_a_stopped_node() -> None:
+    harness = Harness()
+    harness.ask(Control.STOP_NODE)
+    data = encode_request(Control.DB_ATTACH, "late.tdb")
+    harness.give(NodeControlArrived(1, ReqControl(0, 0, 1, 7, Control.DB_ATTACH, data=data)))
+    (database,) = harness.node.state.databases.values()
+    assert database.is_frozen
+
+
 def test_records_are_pushed_as_messages_and_counted() -> None:
     harness = Frozen()
     harness.in_transaction(Control.DB_TRANSACTION_START)
