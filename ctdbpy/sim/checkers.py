@@ -402,7 +402,8 @@ class TransactionsLast(Checker):
     def recovered(self, generation: Generation) -> None:
         values = [persistent_value(node) for node in self.history.nodes if node.pnn in generation.members]
         leader = self.history.nodes[generation.leader]
-        if leader.quorum is Quorum.LOCK or len(generation.members) * 2 <= len(self.history.main):
+        is_by_lock = generation.began_by_lock or leader.quorum is Quorum.LOCK
+        if is_by_lock or len(generation.members) * 2 <= len(self.history.main):
             # With a cluster lock, or if stopped nodes are witnesses, members may have missed transactions.
             self.acknowledged = min(self.acknowledged, max(values, default=0))
         if values and min(values) < self.acknowledged:

@@ -410,6 +410,7 @@ class Cluster:
         if generation == INVALID_GENERATION or generation in self.history.generations:
             return
         began = self.history.began(generation, lmasters)
+        began.began_by_lock = node.quorum is Quorum.LOCK
         if node.node.state.sites.remote and node.node.state.leader < len(self.nodes):
             self._look_at_remote_copies(began, self.nodes[node.node.state.leader])
         acts, self._in_recovery = self._in_recovery, []

@@ -35,6 +35,8 @@ class Generation:
     ran_s: dict[int, float] = field(default_factory=dict)
     #: The nodes in its map. Some may have left before the recovery was done.
     mapped: frozenset[int] = frozenset()
+    #: The cluster lock was the quorum when it began. Its recovery may change that at its end.
+    began_by_lock: bool = False
     #: Remote nodes, which are never among `members`: those that had sent their records when it began, and
     #: those that have served in it.
     fetched: frozenset[int] = frozenset()

@@ -55,7 +55,22 @@ FOUND_BY_CAMPAIGNS = [
     (5, 7016797),
 ]
 #: The same, from mixed runs.
-FOUND_MIXED = [122, 720, 1672, 2190, 2316, 200981, 400421, 500274, 510042, 510466, 511230]
+FOUND_MIXED = [
+    122,
+    720,
+    1672,
+    2190,
+    2316,
+    200981,
+    400421,
+    500274,
+    502663,
+    503509,
+    503555,
+    510042,
+    510466,
+    511230,
+]
 #: The same, from runs in which nodes had wrong cluster locks at times.
 FOUND_WITH_ODD_LOCKS = [
     runs.Wanted(9000036, 3, CAMPAIGN_FAULTS, fencing=True, odd_locks=True),
