@@ -23,11 +23,11 @@ from ctdbpy.sim.checkers import (
     TransactionsLast,
     referee,
 )
-from ctdbpy.sim.clients import COUNTER, OWN_THINK_S, Client, Program, own_key
+from ctdbpy.sim.clients import OWN_THINK_S, Client, Program, own_key
 from ctdbpy.sim.disks import SharedDisk
 from ctdbpy.sim.faults import Faults
 from ctdbpy.sim.fence_checkers import fence_referee
-from ctdbpy.sim.history import Change, Copies, Generation, History
+from ctdbpy.sim.history import Change, Copies, Generation, History, counters_in
 from ctdbpy.sim.hosts import INTERFACE
 from ctdbpy.sim.locks import ClusterLock
 from ctdbpy.sim.network import Network
@@ -365,7 +365,7 @@ class Cluster:
                 del self.history.copies[pnn, db_id]
         if self._db_id in node.node.state.databases:
             # A recovery that is under way may have fetched its records already.
-            self.history.departed.append(_counters(node.workers.content(self._db_id)))
+            self.history.departed.append(counters_in(node.workers.content(self._db_id)))
         if self.history.keeps_all:
             return
         for checker in self.checkers:
@@ -425,7 +425,7 @@ class Cluster:
             database = node.node.state.databases.get(self._db_id) if node.is_up and node.is_remote else None
             if database is None:
                 continue
-            counters = _counters(node.workers.content(self._db_id))
+            counters = counters_in(node.workers.content(self._db_id))
             counts = node.pnn in fetched and self._db_id in fetched[node.pnn].copies
             if counts and database.generation != INVALID_GENERATION:
                 copies = Copies(self.history.order(database.generation), generation.order, counters)
@@ -453,10 +453,10 @@ class Cluster:
             # This generation is in use already, and `_went_on` has noted what all members had before.
             return
         database = node.node.state.databases[db_id]
-        counters = {} if database.is_invalid else _counters(before)
+        counters = {} if database.is_invalid else counters_in(before)
         if database.left_generation != INVALID_GENERATION:
             # The node was banned or stopped, and is back. Its copy may count all the same.
-            self.history.departed.append(_counters(before))
+            self.history.departed.append(counters_in(before))
         history = self.history
         copies = Copies(
             history.order(database.generation), history.order(node.node.state.generation), counters
@@ -507,7 +507,7 @@ class Cluster:
             if database is None or node.pnn in generation.members:
                 continue
             if database.left_generation != INVALID_GENERATION:
-                self.history.departed.append(_counters(node.workers.content(self._db_id)))
+                self.history.departed.append(counters_in(node.workers.content(self._db_id)))
 
     def _is_member(self, node: SimNode, number: int) -> bool:
         """True if the node has taken this generation's map, or if its database still belongs to it.
@@ -546,14 +546,6 @@ class Cluster:
 
 def _shuts_down(node: SimNode) -> bool:
     return node.is_up and node.node.state.runstate is RunState.SHUTDOWN
-
-
-def _counters(content: Mapping[bytes, bytes]) -> dict[bytes, int]:
-    return {
-        key: COUNTER.unpack_from(record, RecordHeader.SIZE)[0]
-        for key, record in content.items()
-        if len(record) > RecordHeader.SIZE
-    }
 
 
 def _listens(checker: Checker, method: str) -> bool:

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from ctdbpy.sim.clients import COUNTER
 from ctdbpy.sim.node import SimNode
 from ctdbpy.wire.records import RecordHeader
 
@@ -134,3 +135,12 @@ class History:
             for key, counter in counters.items():
                 best[key] = max(best.get(key, 0), counter)
         return best
+
+
+def counters_in(content: Mapping[bytes, bytes]) -> dict[bytes, int]:
+    """The counters in the records of a database, by key."""
+    return {
+        key: COUNTER.unpack_from(record, RecordHeader.SIZE)[0]
+        for key, record in content.items()
+        if len(record) > RecordHeader.SIZE
+    }
