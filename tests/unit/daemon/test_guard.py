@@ -166,7 +166,7 @@ def test_a_guard_that_dies_is_started_again(pair: list[Daemon]) -> None:
     os.kill(guard, signal.SIGKILL)
     first.wait_log(r"ERROR: the guard has ended \(its process is gone\): .* restarting it in 0 s")
     wait_until(lambda: guard_of(first) not in (0, guard), "a new guard")
-    assert not is_alive(guard)
+    wait_until(lambda: not is_alive(guard), "the old guard has ended")
     wait_until(lambda: all(sees(node, 2) for node in pair), "both see both")
     assert "node 0 is silent" not in second.log()
 
@@ -180,7 +180,7 @@ def test_a_guard_that_hangs_is_ended_and_started_again(pair: list[Daemon]) -> No
     second.wait_log(r"node 0( is silent)?: no heartbeat for")
     first.wait_log(r"ERROR: the guard has ended \(it has hung for 5 s\)")
     wait_until(lambda: guard_of(first) not in (0, guard), "a new guard")
-    assert not is_alive(guard)
+    wait_until(lambda: not is_alive(guard), "the old guard has ended")
     wait_until(lambda: all(sees(node, 2) for node in pair), "both see both")
 
 
