@@ -182,6 +182,19 @@ def test_silence_ends_the_lease_and_is_reported(stand: Stand) -> None:
     assert kinds.index("lease_lost") < kinds.index("seen", kinds.index("seen") + 1)
 
 
+def test_in_a_large_calm_cluster_leases_go_on_and_silence_is_reported(stand: Stand) -> None:
+    stand.begin()
+    net = stand.addresses[0].rpartition(".")[0]
+    stand.order(orders.pack_peers((pnn, f"{net}.{pnn + 1}") for pnn in range(10)))
+    stand.until(lambda: stand.seen() == ["live"])
+    # After a second without news, the guard reads heartbeats in batches.
+    calm_us = now_us() + 1_500_000
+    stand.until(lambda: stand.serve_until_us > calm_us and stand.seen()[-1] == "live")
+    stand.is_quiet = True
+    stand.until(lambda: stand.seen()[-1] == "silent")
+    assert stand.serve_until_us < now_us()
+
+
 def test_heartbeats_use_the_daemons_link_if_datagrams_do_not_arrive(stand: Stand) -> None:
     stand.begin()
     stand.until(lambda: stand.seen() == ["live"])
