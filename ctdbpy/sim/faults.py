@@ -212,7 +212,7 @@ class Faults:
                 node.boot()
 
     def _shutdown(self, node: SimNode) -> None:
-        if sum(each.is_up for each in self._cluster.history.present) > 1:
+        if self._others_run():
             self._cluster.shut_down(node)
 
     def _leave(self, node: SimNode) -> None:
