@@ -6,7 +6,7 @@ from __future__ import annotations
 
 def earliest(*moments_s: float | None) -> float | None:
     """The first of these moments, None if no timer is set."""
-    # Each step of the core asks this many times. A loop takes a third of the time of `min` over a generator.
+    # Each step of the core asks this many times. A loop is quicker than `min` over a generator.
     first_s = None
     for each_s in moments_s:
         if each_s is not None and (first_s is None or each_s < first_s):

@@ -46,6 +46,7 @@ REFUSED_MAX_S: Final = 300.0
 #: Most addresses that one log line names.
 NAMES_MAX: Final = 20
 
+#: Flags of a node that may serve no address. A plain number, because each step tests it.
 _HINDERING: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
 
 _Event = Callable[..., Promise[Any]]

@@ -185,7 +185,8 @@ class ServeLease:
             self._leader_lost()
         is_still = self._serves_nothing()
         far = self._far() if state.sites.extra_s else ()
-        # This runs after each step, so compare the facts first: the rest takes longer.
+        # This runs after each step, so compare the facts first: the rest takes longer. Whatever `told`
+        # depends on has to be among them, or the guard misses a change.
         facts = (
             *(state.leader, state.is_electing, state.agreement, state.generation, state.capabilities),
             *(state.linked, state.is_inactive, state.sites.remote, is_still, far),
