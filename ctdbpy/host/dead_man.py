@@ -24,7 +24,7 @@ from ctdbpy.host.announcements import text_of
 from ctdbpy.host.nftables import Nftables, TimedSet
 
 #: Renew the element after this part of its time, so that some renewals may come late.
-_RENEW_PART: Final = 0.25
+_RENEW_PART: Final = 1 / 3
 #: Two clocks are read one after the other, so a smaller change does not mean that the lease was shortened.
 _SHORTER_S: Final = 0.01
 #: After a failure, do without the switch for the longer time. If rules could not be removed, try again after
