@@ -10,12 +10,15 @@ Source: RFC 5227, section 2.1.1.
 from __future__ import annotations
 
 import socket
+import struct
+from array import array
 from collections.abc import Mapping
-from dataclasses import dataclass
+from contextlib import suppress
 from typing import Final
 
 from ctdbpy.host import raw_packets
 from ctdbpy.host.raw_packets import ArpKind
+from ctdbpy.values import immutable
 
 #: Ask this long after an address was put. By then, its last owner knows that it has moved.
 FIRST_S: Final = 1.0
@@ -24,9 +27,18 @@ EVERY_S: Final = 15.0
 _READ_BYTES: Final = 256
 #: Read at most this many answers in one turn, because the network may be full of them.
 _ANSWERS_MAX: Final = 100
+_SO_ATTACH_FILTER: Final = 26
+#: A socket filter that passes only answers, so that the questions of a whole network wake no process here.
+#: Source: Documentation/networking/filter.rst of the Linux kernel.
+_ONLY_ANSWERS: Final = (
+    (0x28, 0, 0, 6),  # Load the two bytes that tell the kind.
+    (0x15, 0, 1, ArpKind.REPLY),  # Unless it is an answer, skip one line.
+    (0x06, 0, 0, _READ_BYTES),  # Pass the packet.
+    (0x06, 0, 0, 0),  # Drop it.
+)
 
 
-@dataclass(slots=True)
+@immutable
 class _Rival:
     hardware_address: bytes
     heard_s: float
@@ -39,6 +51,11 @@ class Rivals:
         """Raises OSError if this process may not open a raw socket."""
         flags = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
         self._socket = socket.socket(socket.AF_PACKET, flags, socket.htons(raw_packets.ETHERTYPE_ARP))
+        program = array("B", b"".join(struct.pack("HBBI", *line) for line in _ONLY_ANSWERS))
+        place = struct.pack("HP", len(_ONLY_ANSWERS), program.buffer_info()[0])
+        # Without the filter, `read` drops the questions.
+        with suppress(OSError):
+            self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, place)
         self._due_s: dict[bytes, float] = {}
         self._rivals: dict[bytes, _Rival] = {}
         #: The addresses that `due` was last given.
@@ -47,7 +64,7 @@ class Rivals:
         self.deadline_s: float | None = None
 
     def fileno(self) -> int:
-        """Readable when ARP packets have arrived."""
+        """Readable when ARP answers have arrived."""
         return self._socket.fileno()
 
     def has_work(self, now_s: float, held: Mapping[bytes, str]) -> bool:
