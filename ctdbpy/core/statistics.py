@@ -62,7 +62,8 @@ class StatisticsCollector:
         self._since_s = 0.0
         self._reclock = LatencyCounter()
         self._reclock_check = LatencyCounter()
-        self._history: deque[Statistics] = deque(maxlen=HISTORY)
+        #: The readings before and after each interval. Few ever ask for their differences.
+        self._history: deque[tuple[Statistics, Statistics]] = deque(maxlen=HISTORY)
         self._last = Statistics()
         self._timeouts = (0, 0)
         self._timeouts_before = (0, 0)
@@ -149,7 +150,7 @@ class StatisticsCollector:
 
     def history(self) -> StatisticsList:
         """The last hundred intervals, newest first. Missing ones are filled up with a start time of zero."""
-        entries = list(self._history)
+        entries = [_since(before, after) for before, after in self._history]
         return StatisticsList(tuple(entries + [Statistics()] * (HISTORY - len(entries))))
 
     def reset(self) -> None:
@@ -167,7 +168,7 @@ class StatisticsCollector:
         if self.deadline_s is None or now_s < self.deadline_s:
             return
         current = self.current(0)
-        self._history.appendleft(_since(self._last, current))
+        self._history.appendleft((self._last, current))
         self._last = current
         self._arm()
 

@@ -49,7 +49,9 @@ class Reader:
         return self._number(_U16, field)
 
     def u32(self, field: str = "u32") -> int:
-        return self._number(_U32, field)
+        # The most frequent one, so it saves a call.
+        number: int = _U32.unpack_from(self._data, self._advance(4, field))[0]
+        return number
 
     def i32(self, field: str = "i32") -> int:
         return self._number(_I32, field)

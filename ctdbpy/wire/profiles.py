@@ -12,7 +12,7 @@ Source: docs/protocol.md, "Own controls and messages".
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
@@ -75,8 +75,7 @@ class Profile(Structure):
 
     def cleaned(self) -> Self:
         """A copy that can be shown to administrators: lines of printable characters, cut to the limit."""
-        fields = tuple((reason_text(name), reason_text(text)) for name, text in self.fields)
-        return replace(self, fields=fields)
+        return type(self)(self.pnn, _cleaned(self.fields))
 
     def changed(self, **fields: str) -> Self:
         """A copy in which these fields are changed or added."""
@@ -165,6 +164,12 @@ class Profile(Structure):
         if number > FIELDS_MAX:
             raise reader.error("num", f"{number} fields, no more than {FIELDS_MAX} are allowed")
         return cls(pnn, tuple((_text(reader, NAME_MAX), _text(reader, TEXT_MAX)) for _ in range(number)))
+
+
+@lru_cache(maxsize=16)
+def _cleaned(fields: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...]:
+    """Most nodes of a cluster say the same."""
+    return tuple((reason_text(name), reason_text(text)) for name, text in fields)
 
 
 def _text(reader: Reader, limit: int) -> str:

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.requests import OK, Reply, Request, refuse
@@ -14,8 +16,14 @@ _NONE = NodeFlag(0)
 
 
 def _nodemap(components: Components, _request: Request, _value: None) -> Reply:
-    nodes = (NodeEntry(node.pnn, int(node.flags), SockAddr(node.address)) for node in components.state.nodes)
-    return Reply(data=NodeMap(tuple(nodes)).pack())
+    rows = tuple((node.pnn, node.flags, node.address) for node in components.state.nodes)
+    return Reply(data=_packed_nodemap(rows))
+
+
+@lru_cache(maxsize=1)
+def _packed_nodemap(rows: tuple[tuple[int, NodeFlag, str], ...]) -> bytes:
+    """The leader asks for it each second, and it seldom changes."""
+    return NodeMap(tuple(NodeEntry(pnn, int(flags), SockAddr(where)) for pnn, flags, where in rows)).pack()
 
 
 def _modify_flags(components: Components, request: Request, change: NodeFlagChange) -> Reply:
