@@ -2,14 +2,14 @@
 """`@immutable`: a frozen dataclass with slots that is quick to define.
 
 `dataclass` compiles six methods for each class. For the daemon's three hundred classes, that takes as long as
-all the rest of its imports. Here only `__init__` is compiled, once for each number of fields.
+all the rest of its imports. Here only `__init__` is compiled, once for each number of fields. The module
+`dataclasses` is imported only when needed, because that takes a quarter of the time in which a helper starts.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Sequence
-from dataclasses import MISSING, Field, FrozenInstanceError, dataclass, fields
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from operator import attrgetter
 from types import FunctionType
@@ -21,19 +21,25 @@ _T = TypeVar("_T")
 @dataclass_transform(frozen_default=True)
 def immutable(cls: type[_T]) -> type[_T]:
     """As `dataclass(frozen=True, slots=True)`, for classes without `field()` and `__post_init__`."""
-    if hasattr(cls, "__post_init__") or any(isinstance(each, Field) for each in vars(cls).values()):
+    body = {name: each for name, each in vars(cls).items() if name not in ("__dict__", "__weakref__")}
+    if hasattr(cls, "__post_init__") or any(type(each).__module__ == "dataclasses" for each in body.values()):
         raise TypeError(f"{cls.__name__} needs @dataclass")
-    # Without a docstring, `dataclass` would work one out.
-    cls.__doc__ = cls.__doc__ or cls.__name__
-    made: Any = dataclass(cls, slots=True, init=False, repr=False, eq=False)
-    found = fields(made)
-    values = _getter([each.name for each in found])
+    fields = _Fields.inherited(cls)
+    own = {name: kind for name, kind in cls.__annotations__.items() if "ClassVar" not in str(kind)}
+    slots = tuple(name for name in own if name not in fields.kinds)
+    fields.kinds |= own
+    fields.defaults |= {name: body.pop(name) for name in own if name in body}
+    names = tuple(fields.kinds)
+    values = _getter(names)
 
     def equals(self: object, other: object) -> Any:
         return values(self) == values(other) if type(other) is type(self) else NotImplemented
 
-    methods = {
-        "__init__": _initializer(made, found),
+    usual = {
+        "__qualname__": cls.__qualname__,
+        "__slots__": slots,
+        "__match_args__": names,
+        "__dataclass_fields__": fields,
         "__eq__": equals,
         "__hash__": lambda self: hash(values(self)),
         "__reduce__": lambda self: (type(self), values(self)),
@@ -41,11 +47,48 @@ def immutable(cls: type[_T]) -> type[_T]:
         "__setattr__": _refuse,
         "__delattr__": _refuse,
     }
-    for name, method in methods.items():
-        if name not in vars(made):
-            setattr(made, name, method)
+    metaclass: Any = type(cls)
+    made = metaclass(cls.__name__, cls.__bases__, usual | body)
+    if "__init__" not in body:
+        made.__init__ = _initializer(made, fields)
     result: type[_T] = made
     return result
+
+
+class _Fields:
+    """The fields of one class. As its `__dataclass_fields__`, it lets `replace` and `asdict` work."""
+
+    def __init__(self) -> None:
+        self.kinds: dict[str, Any] = {}
+        self.defaults: dict[str, Any] = {}
+        self._for_dataclasses: Mapping[str, Any] | None = None
+
+    @classmethod
+    def inherited(cls, heir: type) -> _Fields:
+        """The fields that a class has from its bases."""
+        fields = cls()
+        for base in reversed(heir.__mro__):
+            found = vars(base).get("__dataclass_fields__")
+            if isinstance(found, cls):
+                fields.kinds |= found.kinds
+                fields.defaults |= found.defaults
+            elif found is not None:
+                raise TypeError(f"{heir.__name__} needs @dataclass, as {base.__name__} has it")
+        return fields
+
+    def __get__(self, _value: object, owner: type) -> Mapping[str, Any]:
+        if self._for_dataclasses is None:
+            from dataclasses import MISSING, field, fields, make_dataclass
+
+            rows = [
+                (name, kind, field(default=self.defaults.get(name, MISSING)))
+                for name, kind in self.kinds.items()
+            ]
+            # Without a docstring, `dataclass` would work one out.
+            body = {"__doc__": owner.__name__}
+            twin = make_dataclass(owner.__name__, rows, namespace=body, init=False, repr=False, eq=False)
+            self._for_dataclasses = {each.name: each for each in fields(twin)}
+        return self._for_dataclasses
 
 
 def _getter(names: Sequence[str]) -> Callable[[object], tuple[Any, ...]]:
@@ -54,16 +97,20 @@ def _getter(names: Sequence[str]) -> Callable[[object], tuple[Any, ...]]:
     return lambda self: (getattr(self, names[0]),) if names else ()
 
 
-def _initializer(cls: type, found: Sequence[Field[Any]]) -> FunctionType:
+def _initializer(cls: type, fields: _Fields) -> FunctionType:
     """The template for so many fields, with the names and defaults of these."""
-    template = _template(len(found))(*(getattr(cls, each.name).__set__ for each in found))
-    code = template.__code__.replace(co_varnames=("self", *(each.name for each in found)))
-    defaults = tuple(each.default for each in found if each.default is not MISSING)
-    if any(each.default is MISSING for each in found[len(found) - len(defaults) :]):
+    names = tuple(fields.kinds)
+    last = names[len(names) - len(fields.defaults) :]
+    if set(last) != set(fields.defaults):
         raise TypeError(f"{cls.__name__} has a field without a default after one with a default")
+    defaults = tuple(fields.defaults[name] for name in last)
+    if any(type(each).__hash__ is None for each in defaults):
+        raise TypeError(f"{cls.__name__} has a default that can be changed")
+    template = _template(len(names))(*(getattr(cls, name).__set__ for name in names))
+    code = template.__code__.replace(co_varnames=("self", *names))
     made = FunctionType(code, vars(sys.modules[cls.__module__]), "__init__", defaults, template.__closure__)
     made.__qualname__ = f"{cls.__qualname__}.__init__"
-    made.__annotations__ = {each.name: each.type for each in found}
+    made.__annotations__ = dict(fields.kinds)
     return made
 
 
@@ -79,9 +126,11 @@ def _template(count: int) -> Callable[..., FunctionType]:
 
 
 def _text(self: Any) -> str:
-    shown = ", ".join(f"{each.name}={getattr(self, each.name)!r}" for each in fields(self))
+    shown = ", ".join(f"{name}={getattr(self, name)!r}" for name in self.__match_args__)
     return f"{type(self).__qualname__}({shown})"
 
 
 def _refuse(_self: object, name: str, *_value: object) -> NoReturn:
+    from dataclasses import FrozenInstanceError
+
     raise FrozenInstanceError(f"cannot change field {name!r}")

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
+from ctdbpy.values import immutable
+
 #: Time limit for a device, in seconds, if the file sets none.
 TIMEOUT_S: Final = 20
 #: The same for the shared disk. A node that runs answers within two seconds.
@@ -86,7 +88,7 @@ class FenceDevice:
 Levels = tuple[tuple[FenceDevice, ...], ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SwitchModel:
     """How a power switch speaks SNMP: `status` and `control` are object identifiers with {outlet} in them."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -30,6 +30,7 @@ from ctdbpy.config.table import SETTINGS
 from ctdbpy.config.tunables_file import OBSOLETE
 from ctdbpy.config.values import Quorum
 from ctdbpy.errors import ConfigError
+from ctdbpy.values import immutable
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES, Tunables
 
 _Key = TypeVar("_Key")
@@ -40,7 +41,7 @@ _SCRIPTS: Final = ("lock_debug_script", "event_debug_script")
 _ABOUT_A_LINE: Final = re.compile(r":\d+'?: ")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Imported:
     """The resulting cluster file, and notes for the administrator."""
 

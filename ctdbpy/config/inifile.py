@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+
+from ctdbpy.values import immutable
 
 _BLANKS = re.compile(r"[ \t\r\f\v]+")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Section:
     """A `[name]` line, with the name as written."""
 
@@ -23,7 +24,7 @@ class Section:
     name: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Option:
     """A `name = value` line. `value` is None if there is no equals sign."""
 
@@ -32,7 +33,7 @@ class Option:
     value: str | None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Malformed:
     """Any other line. Upstream stops reading the file at such a line, without an error."""
 

@@ -13,7 +13,7 @@ import json
 import os
 import re
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +23,7 @@ from ctdbpy.config.quantities import truth
 from ctdbpy.config.values import Invalid
 from ctdbpy.config.yamlfile import Mapping, Scalar, Sequence, Tree, kind_of, parse_yaml
 from ctdbpy.errors import ConfigError
+from ctdbpy.values import immutable
 
 #: SCSI has one byte for the number. LUN 0 is the controller that tgtd creates itself.
 LUN_MAX: Final = 255
@@ -48,7 +49,7 @@ _LOST: Final = "lost"
 _SECRET: Final = re.compile(r"[!-~]{12,16}")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Lun:
     """A disk: a file on the cluster file system. `identifier` is its NAA name, 32 hexadecimal digits."""
 
@@ -61,7 +62,7 @@ class Lun:
     identifier: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Target:
     """A target at one public address, to which initiators log in. Without a user, `password` is ""."""
 
@@ -74,7 +75,7 @@ class Target:
     luns: tuple[Lun, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Declaration:
     """All targets of the cluster."""
 

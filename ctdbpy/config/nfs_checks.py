@@ -7,12 +7,13 @@ Source: the head of upstream's 60.nfs.script. Newer releases also have service_s
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.files import read_text
 from ctdbpy.errors import ConfigError
+from ctdbpy.values import immutable
 
 #: RPC services that 60.nfs can check without a command.
 KNOWN: Final = ("portmapper", "status", "nfs", "mountd", "nlockmgr", "rquotad")
@@ -20,7 +21,7 @@ _FAMILIES: Final = ("tcp", "tcp6", "udp", "udp6")
 _CALLOUT: Final = "CTDB_NFS_CALLOUT"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Check:
     """The check of one service.
 

@@ -17,6 +17,7 @@ from ctdbpy.config.addresses import parse_address
 from ctdbpy.config.files import read_text
 from ctdbpy.config.script_options import parse_plain_options
 from ctdbpy.errors import ConfigError
+from ctdbpy.values import immutable
 
 CLUSTERS: Final = Path("/etc/ocfs2/cluster.conf")
 PORT_DEFAULT: Final = 7777
@@ -37,7 +38,7 @@ THRESHOLD: Final = "O2CB_HEARTBEAT_THRESHOLD"
 LOOP_S: Final = 2
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Number:
     """A number among the settings. attribute: the kernel's name of it, below the cluster in configfs."""
 

@@ -4,18 +4,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.settings import Settings
 from ctdbpy.errors import ConfigError
+from ctdbpy.values import immutable
 
 #: Declares the targets of 70.iscsi. It is in the same directory as upstream's files.
 ISCSI_FILE: Final = "iscsi.yaml"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Paths:
     """Files and directories of one daemon.
 

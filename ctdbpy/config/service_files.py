@@ -8,7 +8,6 @@ import os
 import re
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -23,6 +22,7 @@ from ctdbpy.config.script_options import option_files, option_slips, parse_plain
 from ctdbpy.config.script_variables import why_not_value, why_unknown
 from ctdbpy.config.service_lists import AUTO, read_members, read_routes
 from ctdbpy.errors import ConfigError, ServiceError
+from ctdbpy.values import immutable
 
 _ETC: Final = "/etc/ctdb/"
 _SHELL_LIMIT_S: Final = 10.0
@@ -153,7 +153,7 @@ def _texts_of_scripts(directory: Path) -> str:
 # -- files that options name ------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Named:
     """Options that name files."""
 

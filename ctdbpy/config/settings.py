@@ -6,7 +6,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from ctdbpy.config.files import read_text
@@ -16,10 +16,11 @@ from ctdbpy.config.old_names import advice
 from ctdbpy.config.table import SETTINGS, SettingSpec
 from ctdbpy.config.values import Context, Invalid, Quorum, Value
 from ctdbpy.errors import ConfigError
+from ctdbpy.values import immutable
 from ctdbpy.wire.link_security import LinkSecurity
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Settings:
     """All settings of ctdb.conf. For a directory that is None, `Paths` has the default."""
 

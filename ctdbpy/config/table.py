@@ -8,7 +8,6 @@ the same file. Source: ctdb.conf(5) of 4.17 and of newest master.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from ctdbpy.config.locks import read_deprecated_lock, read_lock
 from ctdbpy.config.quantities import truth, whole_number
@@ -32,9 +31,10 @@ from ctdbpy.config.values import (
     read_string,
     read_transport,
 )
+from ctdbpy.values import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SettingSpec:
     """A setting: its place in the file, its field in `Settings`, and the function that parses its value."""
 

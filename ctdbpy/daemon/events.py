@@ -14,7 +14,6 @@ import os
 import sys
 from collections import deque
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,6 +24,7 @@ from ctdbpy.errors import HostError
 from ctdbpy.host.children import Child, Children
 from ctdbpy.host.logs import NOTICE
 from ctdbpy.host.scripts import Script, ScriptEnd, ScriptsRun, enable_script, last_words, list_scripts
+from ctdbpy.values import immutable
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -45,7 +45,7 @@ NOTIFY_LIMIT_S: Final = 60.0
 NOTICES_MAX: Final = 100
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Order:
     """An event to run.
 
@@ -61,7 +61,7 @@ class Order:
     waits: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Outcome:
     """How an event ended.
 
@@ -75,7 +75,7 @@ class Outcome:
     is_empty: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LastRun:
     """Results of an event's last run that was not cancelled. `summary`: 0, or the result that failed it."""
 

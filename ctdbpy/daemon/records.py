@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
@@ -12,12 +12,13 @@ from ctdbpy.core.ports import Busy
 from ctdbpy.store.databases import DatabaseKind, file_name, open_database
 from ctdbpy.store.engine import Engine
 from ctdbpy.store.tdb import CLEAR_IF_FIRST, NOLOCK, NOSYNC, Tdb
+from ctdbpy.values import immutable
 from ctdbpy.wire.constants import BROADCASTS, DbFlag
 
 _T = TypeVar("_T")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FileLayout:
     """Where database files are and how to open them."""
 
@@ -28,7 +29,7 @@ class FileLayout:
     mutexes: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Reader:
     """The receiver of records that are sent in bulk: a local client, or another node."""
 

@@ -14,7 +14,6 @@ import asyncio
 import gc
 import logging
 import os
-import platform
 import resource
 import signal
 import socket
@@ -22,7 +21,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 import ctdbpy
@@ -79,6 +78,7 @@ from ctdbpy.net.datagrams import bind_datagrams
 from ctdbpy.net.links import Links
 from ctdbpy.net.listening import listen_as_one_of
 from ctdbpy.store.databases import Health, persistent_files, unusable_files
+from ctdbpy.values import immutable
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability, RunState
 from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS
 
@@ -236,7 +236,7 @@ def _run(
     return ended.code
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Sockets:
     """The listening sockets for programs, for clients that run events, and for other nodes."""
 
@@ -245,7 +245,7 @@ class _Sockets:
     nodes: socket.socket
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Start:
     base: Paths
     configuration: Configuration
@@ -528,7 +528,7 @@ class _Start:
             pid=os.getpid(),
             version=_version(configuration.paths, os.environ),
             release=ctdbpy.__version__,
-            kernel=platform.release(),
+            kernel=os.uname().release,
             source=configuration.cluster.source if configuration.cluster else str(configuration.paths.etc),
             mutexes=settings.tdb_mutexes,
             log_level=settings.log_level,

@@ -14,8 +14,6 @@ import select
 import socket
 import time
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -23,6 +21,7 @@ from ctdbpy.host import connections, netlink
 from ctdbpy.host.announcements import text_of
 from ctdbpy.host.connections import RawSender, TcpSocket
 from ctdbpy.host.netlink import InterfaceAddress, Link, Netlink
+from ctdbpy.values import immutable
 
 #: How long to wait until the kernel has made a new IPv6 address usable.
 LOCAL_LIMIT_S: Final = 0.1
@@ -35,7 +34,7 @@ _SETTINGS: Final = {
 _SETTINGS_PATH: Final = "/proc/sys/net/ipv4/conf/{interface}/{setting}"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class HostSnapshot:
     """A snapshot: interfaces by number, and for each address the interfaces that carry it."""
 
@@ -222,9 +221,12 @@ class HostAddresses:
             return
         self._prepared.add(link.index)
         for setting, consequence in _SETTINGS.items():
-            path = Path(_SETTINGS_PATH.format(interface=link.name, setting=setting))
+            path = _SETTINGS_PATH.format(interface=link.name, setting=setting)
             try:
-                if path.read_text() != "1\n":
-                    path.write_text("1")
+                with open(path, "rb") as file:
+                    is_set = file.read() == b"1\n"
+                if not is_set:
+                    with open(path, "wb") as file:
+                        file.write(b"1")
             except OSError as error:
                 self._log(f"cannot set '{path}' to 1: {error.strerror}; {consequence}")

@@ -15,7 +15,6 @@ import os
 import socket
 import struct
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from ctdbpy.host import raw_packets
@@ -48,13 +47,13 @@ class Ends(NamedTuple):
     client_port: int
 
 
-@dataclass(slots=True)
 class _Announcement:
-    #: None if the address has left this host. Then only its clients are woken.
-    link: Link | None
-    connections: tuple[Ends, ...]
-    due_s: float
-    left: int = field(default=TIMES)
+    def __init__(self, link: Link | None, connections: tuple[Ends, ...], due_s: float) -> None:
+        #: None if the address has left this host. Then only its clients are woken.
+        self.link = link
+        self.connections = connections
+        self.due_s = due_s
+        self.left = TIMES
 
 
 class Announcer:

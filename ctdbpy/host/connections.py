@@ -18,8 +18,6 @@ import socket
 import struct
 import time
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 from ctdbpy.host.netlink import Netlink
@@ -32,6 +30,7 @@ from ctdbpy.host.raw_packets import (
     segment,
     tickle,
 )
+from ctdbpy.values import immutable
 
 #: The netlink family that reports on sockets.
 FAMILY: Final = 4
@@ -64,7 +63,7 @@ _SO_ATTACH_FILTER: Final = 26
 _FILTER: Final = struct.Struct("=HBBI")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TcpSocket:
     """A socket of this host. `identity` is the kernel's name for it.
 
@@ -93,8 +92,12 @@ def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 
 def _read_tables() -> Iterator[TcpSocket]:
     """Yield all sockets from /proc/net/tcp and tcp6, which do not tell their `identity`. Raises OSError."""
     for family, name in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
-        table = Path("/proc/net", name)
-        for line in table.read_text(encoding="ascii").splitlines()[1:] if table.exists() else ():
+        try:
+            with open(f"/proc/net/{name}", encoding="ascii") as table:
+                lines = table.readlines()
+        except FileNotFoundError:
+            continue
+        for line in lines[1:]:
             _number, here, there, state, *_rest = line.split()
             (address, port), (client, client_port) = map(_end_of, (here, there))
             number = int(state, 16)

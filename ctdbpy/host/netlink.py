@@ -14,10 +14,10 @@ import os
 import socket
 import struct
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
+from ctdbpy.values import immutable
 
 #: The kernel sends its answers in parts of at most half this size.
 READ_BYTES: Final = 1 << 16
@@ -69,7 +69,7 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 _ERRNO: Final = struct.Struct("=i")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Link:
     """An interface. `hardware`: its kind (ARPHRD). `broadcast`: the hardware address of all neighbours."""
 
@@ -81,7 +81,7 @@ class Link:
     broadcast: bytes = b"\xff" * 6
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class InterfaceAddress:
     """An address, as bytes, on the interface with the number `index`."""
 

@@ -23,7 +23,6 @@ import socket
 import struct
 import time
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -31,6 +30,7 @@ from ctdbpy.host.announcements import text_of
 from ctdbpy.host.connections import FAMILY
 from ctdbpy.host.netlink import Netlink
 from ctdbpy.host.nftables import Nftables
+from ctdbpy.values import immutable
 
 #: Time limits for programs to answer, for programs to close, and for answers to arrive. The kernel repeats
 #: lost packets after 0.2 to 0.5 s.
@@ -89,7 +89,7 @@ _SENT_AT: Final = 44
 _RECEIVED_AT: Final = 52
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Talk:
     """A connection, and the data that waits in it. has_ended: its program has closed it."""
 
@@ -107,19 +107,17 @@ class _Talk:
         return not self.unread and self.sent_ms <= self.received_ms and self.received_ms > _QUIET_MS
 
 
-@dataclass(slots=True)
 class _Parting:
     """An address that is about to leave.
 
     deed: the id of the step that is under way, None between the two. is_closing: programs were told to close.
     """
 
-    deed: str | None
-    ports: frozenset[int]
-    until_s: float
-    is_deaf: bool = False
-    is_closing: bool = False
-    is_sending: bool = False
+    def __init__(self, deed: str | None, ports: frozenset[int], until_s: float) -> None:
+        self.deed = deed
+        self.ports = ports
+        self.until_s = until_s
+        self.is_deaf = self.is_closing = self.is_sending = False
 
 
 class Partings:

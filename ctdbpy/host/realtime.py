@@ -8,8 +8,8 @@ import errno
 import os
 import resource
 from contextlib import suppress
-from dataclasses import dataclass
-from pathlib import Path
+
+from ctdbpy.values import immutable
 
 MCL_CURRENT = 1
 MCL_FUTURE = 2
@@ -24,7 +24,7 @@ NICE = -20
 """The nice value that gets the most processor time."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Outcome:
     """Whether it worked, and a line for the log. If it failed, the line says why and what to do."""
 
@@ -85,8 +85,8 @@ def take_precedence() -> Outcome:
     # If the kernel groups processes by session, the group needs the nice value as well. But not the session
     # of another program: an administrator's shell would keep that value, for all that it starts.
     if os.getsid(0) == os.getpid():
-        with suppress(OSError):
-            Path("/proc/self/autogroup").write_text(str(NICE))
+        with suppress(OSError), open("/proc/self/autogroup", "w") as group:
+            group.write(str(NICE))
     return Outcome(True, f"nice value {NICE} taken")
 
 
@@ -121,9 +121,10 @@ def _mlockall(flags: int) -> int:
 
 
 def _has_capability(number: int) -> bool:
-    for line in Path("/proc/self/status").read_text().splitlines():
-        if line.startswith("CapEff:"):
-            return bool(int(line.split()[1], 16) >> number & 1)
+    with open("/proc/self/status", "rb") as status:
+        for line in status:
+            if line.startswith(b"CapEff:"):
+                return bool(int(line.split()[1], 16) >> number & 1)
     return False
 
 

@@ -14,10 +14,10 @@ import fcntl
 import os
 import stat
 import struct
-from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
+from ctdbpy.values import immutable
 
 _SET_TIMEOUT: Final = 0xC0045706
 _GET_TIMEOUT: Final = 0x80045707
@@ -25,7 +25,7 @@ _NUMBER: Final = struct.Struct("i")
 _DISARM: Final = b"V"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Watchdog:
     """An armed device. timeout_s: its real time, which may differ from the one that was asked for."""
 

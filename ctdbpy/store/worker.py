@@ -18,7 +18,6 @@ import select
 import socket
 import sys
 from collections import deque
-from dataclasses import dataclass, field
 from typing import NoReturn
 
 from ctdbpy.errors import ProtocolError, StoreError
@@ -28,6 +27,7 @@ from ctdbpy.store.jobs import Answer, Database, Kind, Request, take_request, wid
 from ctdbpy.store.sessions import Session, status_of
 from ctdbpy.store.tdb import SEQNUM, Tdb
 from ctdbpy.store.waiter import from_daemon
+from ctdbpy.values import immutable
 
 # Bytes of requests that may wait here. More stays in the socket, so that the daemon
 # cannot send without limit.
@@ -38,14 +38,14 @@ class Stopped(Exception):
     """The job was stopped by STOP."""
 
 
-@dataclass(slots=True)
+@immutable
 class Freezing:
     """A FREEZE that waits for its locks, and later jobs for the same database."""
 
     job_id: int
     holder: Holder
     session: Session
-    held: deque[Request] = field(default_factory=deque)
+    held: deque[Request]
 
 
 class Poll:
@@ -210,7 +210,7 @@ class Worker:
             return False
         holder = self._start_holder([session])
         holder.begin_lock(session.tdb)
-        self._freezing[path] = Freezing(request.job_id, holder, session)
+        self._freezing[path] = Freezing(request.job_id, holder, session, deque())
         self._poll.running = None
         return True
 

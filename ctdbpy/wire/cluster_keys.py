@@ -11,14 +11,13 @@ So the ids alone tell which of two files is the newer one, and a node that was a
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 import re
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.errors import ConfigError
+from ctdbpy.values import immutable
 
 ID_LETTERS: Final = 8
 SECRET_BYTES: Final = 32
@@ -35,16 +34,20 @@ _ID: Final = "ctdbpy key id 1"
 _LINE: Final = re.compile(rf"([0-9a-f]{{{ID_LETTERS}}})[ \t]+([0-9a-f]{{{2 * SECRET_BYTES}}})", re.I)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ClusterKey:
     """One shared key. `id` is public: it names the key in logs, tables and on the wire."""
 
     id: str
-    secret: bytes = field(repr=False)
+    secret: bytes
+
+    def __repr__(self) -> str:
+        """Without the secret, which must not get into a log."""
+        return f"ClusterKey(id={self.id!r})"
 
     def derive(self, purpose: str) -> bytes:
         """The 32 bytes to use for `purpose`, for example `LINK` or `HEARTBEAT`."""
-        return hmac.digest(self.secret, purpose.encode(), hashlib.sha256)
+        return hmac.digest(self.secret, purpose.encode(), "sha256")
 
 
 def new_key(known: Collection[ClusterKey], now_s: float, secret: bytes) -> ClusterKey:

@@ -4,11 +4,15 @@
 from __future__ import annotations
 
 import pickle
+import subprocess
+import sys
 from dataclasses import FrozenInstanceError, asdict, dataclass, field, replace
+from pathlib import Path
 from typing import ClassVar
 
 import pytest
 
+import ctdbpy
 from ctdbpy.values import immutable
 
 
@@ -73,9 +77,33 @@ def test_a_value_can_be_matched_and_pickled() -> None:
     [
         {"__annotations__": {"nodes": "list[int]"}, "nodes": field(default_factory=list)},
         {"__annotations__": {"one": "int", "two": "int"}, "one": 1},
+        {"__annotations__": {"nodes": "list[int]"}, "nodes": []},
         {"__post_init__": lambda self: None},
     ],
 )
 def test_a_class_that_needs_more_is_refused(body: dict[str, object]) -> None:
     with pytest.raises(TypeError):
         immutable(type("Refused", (), body))
+
+
+def test_a_class_keeps_its_own_methods() -> None:
+    @immutable
+    class Secret:
+        word: str
+
+        def __repr__(self) -> str:
+            return "Secret(…)"
+
+    assert repr(Secret("sesame")) == "Secret(…)"
+
+
+def test_a_base_that_is_a_dataclass_is_refused() -> None:
+    with pytest.raises(TypeError, match="as Usual has it"):
+        immutable(type("Refused", (Usual,), {}))
+
+
+@pytest.mark.parametrize("helper", ["guard.__main__", "host.address_helper", "store.fork_server"])
+def test_helpers_start_without_slow_modules(helper: str) -> None:
+    program = f"import ctdbpy.{helper}, sys; print(*{{'dataclasses', 'pathlib'}} & sys.modules.keys())"
+    environ = {"PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
+    assert subprocess.check_output([sys.executable, "-S", "-c", program], env=environ).split() == []

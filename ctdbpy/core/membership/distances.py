@@ -8,7 +8,6 @@ of the main site do not measure each other: their time limits are the same as wi
 from __future__ import annotations
 
 from collections import deque
-from statistics import median_low
 from typing import Final
 
 from ctdbpy.core.membership.flags import Flags
@@ -82,7 +81,7 @@ class Distances:
         elif pnn in sites.leased and extra_s < sites.extra_s[pnn] - STEP_S:
             until_s = state.now_s + state.silence_s + sites.extra_s[pnn]
             sites.inherited_until_s[pnn] = max(sites.inherited_until_s.get(pnn, 0.0), until_s)
-        sites.round_trip_s[pnn] = median_low(results)
+        sites.round_trip_s[pnn] = sorted(results)[(len(results) - 1) // 2]
         sites.extra_s[pnn] = max(round(extra_s / STEP_S), 1) * STEP_S
 
     def _learn_flags(self, pnn: int, nodemap: bytes) -> None:

@@ -37,7 +37,9 @@ def test_modules_are_found_in_the_copy_until_it_is_removed(tmp_path: Path) -> No
 
 def test_every_helper_can_be_imported_from_the_copy_alone(build: OwnBuild) -> None:
     modules = (
-        "guard.loop",
+        "fencer.__main__",
+        "fencer.disk",
+        "guard.__main__",
         "host.address_helper",
         "host.lock_helper",
         "store.fork_server",
