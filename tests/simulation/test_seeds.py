@@ -70,6 +70,7 @@ FOUND_MIXED = [
     510042,
     510466,
     511230,
+    516827,
 ]
 #: The same, from runs in which nodes had wrong cluster locks at times.
 FOUND_WITH_ODD_LOCKS = [

@@ -94,6 +94,8 @@ class ServeLease:
         state = self._state
         if state.is_inactive:
             return
+        # Also if this node has not begun to serve: a recovery may have given it copies already.
+        state.membership.distrust()
         if state.runstate < RunState.STARTUP and not state.own.is_remote:
             if not state.is_recovering:
                 # The first recovery has just ended. Without another one, the engine executes no call.
@@ -110,7 +112,6 @@ class ServeLease:
                 state.want_recovery(reason)
             return
         state.lease.suspended = reason
-        state.membership.distrust()
         self._say_by_s = state.now_s + _WORDS_WITHIN_S
         if reason != _NO_LEASE:
             self._say_why()
