@@ -50,6 +50,7 @@ from ctdbpy.store.bulk import pull
 from ctdbpy.store.merge import Merge
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire import packets
+from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.disk_slots import GivenUp, Slot
 from ctdbpy.wire.records import RecBuffer, RecordHeader
 
@@ -333,6 +334,18 @@ def banned_nodes_count_for_a_new_majority(patch: pytest.MonkeyPatch) -> None:
 
 def late_databases_are_not_frozen(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Freezes, "_freeze_late_ones", lambda _self: None)
+
+
+def a_starting_node_keeps_its_trust(patch: pytest.MonkeyPatch) -> None:
+    right = ServeLease.suspend
+
+    def suspend(self: ServeLease, reason: str) -> None:
+        trusted = set(self._state.membership.trusted_generations)
+        right(self, reason)
+        if self._state.runstate < RunState.STARTUP and not self._state.own.is_remote:
+            self._state.membership.trusted_generations = trusted
+
+    patch.setattr(ServeLease, "suspend", suspend)
 
 
 def one_look_at_the_lock_is_proof(patch: pytest.MonkeyPatch) -> None:

@@ -68,6 +68,19 @@ def test_a_minority_is_suspended_and_comes_back() -> None:
     assert logged(cluster, 0, "serves again")
 
 
+def test_a_node_that_is_cut_off_at_the_end_of_its_first_recovery_does_not_trust_its_copies() -> None:
+    cluster = running()
+    state = cluster.nodes[0].node.state
+    # As it is in normal mode, until the event `recovered` has ended.
+    state.runstate = RunState.FIRST_RECOVERY
+    assert state.membership.trusted_generations == {state.generation}
+    cluster.cut(0, 1)
+    cluster.cut(0, 2)
+    cluster.advance(3)
+    agree(cluster, 1, 2)
+    assert not state.membership.trusted_generations, "as the next leader, it would drop the others' copies"
+
+
 def test_a_leader_in_the_minority_is_replaced() -> None:
     cluster = running()
     cluster.cut(2, 0)
