@@ -55,17 +55,17 @@ def test_rules_that_can_be_neither_renewed_nor_removed_are_tried_again_soon(
     monkeypatch.setattr(dead_man, "Nftables", Balky)
     said: list[str] = []
     switch = DeadMan(said.append)
-    switch.watch(HELD, 0.4)
+    switch.watch(HELD, 0.3)
     assert switch.deadline_s == pytest.approx(0.1)
     monkeypatch.setattr(Balky, "is_refusing", True)
     for clock.now_s in (0.1, 0.25, 0.4):
-        switch.watch(HELD, 0.4)
+        switch.watch(HELD, 0.3)
         assert switch.deadline_s is not None
         assert clock.now_s < switch.deadline_s <= clock.now_s + 0.1
     assert len(said) == 1
     monkeypatch.setattr(Balky, "is_refusing", False)
     clock.now_s = 0.6
-    switch.watch(HELD, 0.4)
+    switch.watch(HELD, 0.3)
     assert switch.deadline_s == pytest.approx(0.7)
     switch.watch(HELD, None)
     switch.watch(HELD, None)
