@@ -9,8 +9,8 @@ all the rest of its imports. Here only `__init__` is compiled, once for each num
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from collections.abc import Callable, Sequence
+from functools import cache, cached_property
 from operator import attrgetter
 from types import FunctionType
 from typing import Any, NoReturn, TypeVar, dataclass_transform
@@ -39,10 +39,12 @@ def immutable(cls: type[_T]) -> type[_T]:
         "__qualname__": cls.__qualname__,
         "__slots__": slots,
         "__match_args__": names,
-        "__dataclass_fields__": fields,
+        "__dataclass_fields__": _FromTwin(fields),
+        "__dataclass_params__": _FromTwin(fields),
         "__eq__": equals,
         "__hash__": lambda self: hash(values(self)),
         "__reduce__": lambda self: (type(self), values(self)),
+        "__replace__": _changed,
         "__repr__": _text,
         "__setattr__": _refuse,
         "__delattr__": _refuse,
@@ -56,12 +58,11 @@ def immutable(cls: type[_T]) -> type[_T]:
 
 
 class _Fields:
-    """The fields of one class. As its `__dataclass_fields__`, it lets `replace` and `asdict` work."""
+    """The fields of one class."""
 
     def __init__(self) -> None:
         self.kinds: dict[str, Any] = {}
         self.defaults: dict[str, Any] = {}
-        self._for_dataclasses: Mapping[str, Any] | None = None
 
     @classmethod
     def inherited(cls, heir: type) -> _Fields:
@@ -69,26 +70,36 @@ class _Fields:
         fields = cls()
         for base in reversed(heir.__mro__):
             found = vars(base).get("__dataclass_fields__")
-            if isinstance(found, cls):
-                fields.kinds |= found.kinds
-                fields.defaults |= found.defaults
+            if isinstance(found, _FromTwin):
+                fields.kinds |= found.fields.kinds
+                fields.defaults |= found.fields.defaults
             elif found is not None:
                 raise TypeError(f"{heir.__name__} needs @dataclass, as {base.__name__} has it")
         return fields
 
-    def __get__(self, _value: object, owner: type) -> Mapping[str, Any]:
-        if self._for_dataclasses is None:
-            from dataclasses import MISSING, field, fields, make_dataclass
+    @cached_property
+    def twin(self) -> type:
+        """A real dataclass with these fields."""
+        from dataclasses import MISSING, field, make_dataclass
 
-            rows = [
-                (name, kind, field(default=self.defaults.get(name, MISSING)))
-                for name, kind in self.kinds.items()
-            ]
-            # Without a docstring, `dataclass` would work one out.
-            body = {"__doc__": owner.__name__}
-            twin = make_dataclass(owner.__name__, rows, namespace=body, init=False, repr=False, eq=False)
-            self._for_dataclasses = {each.name: each for each in fields(twin)}
-        return self._for_dataclasses
+        rows = [
+            (name, kind, field(default=self.defaults.get(name, MISSING))) for name, kind in self.kinds.items()
+        ]
+        # Without a docstring, `dataclass` would work one out.
+        return make_dataclass("Twin", rows, namespace={"__doc__": "Twin"}, init=False, repr=False, eq=False)
+
+
+class _FromTwin:
+    """An attribute of dataclasses that `replace`, `asdict` or `pprint` need. It is made on first use."""
+
+    def __init__(self, fields: _Fields) -> None:
+        self.fields = fields
+
+    def __set_name__(self, _owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, _value: object, _owner: type) -> Any:
+        return getattr(self.fields.twin, self._name)
 
 
 def _getter(names: Sequence[str]) -> Callable[[object], tuple[Any, ...]]:
@@ -123,6 +134,10 @@ def _template(count: int) -> Callable[..., FunctionType]:
     exec(f"def make({setters}):\n def __init__(self, {values}): {calls}\n return __init__", names)
     make: Callable[..., FunctionType] = names["make"]
     return make
+
+
+def _changed(self: Any, /, **changes: object) -> Any:
+    return type(self)(**{name: getattr(self, name) for name in self.__match_args__} | changes)
 
 
 def _text(self: Any) -> str:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import pickle
+import pprint
 import subprocess
 import sys
 from dataclasses import FrozenInstanceError, asdict, dataclass, field, replace
@@ -84,6 +85,11 @@ def test_a_value_can_be_matched_and_pickled() -> None:
 def test_a_class_that_needs_more_is_refused(body: dict[str, object]) -> None:
     with pytest.raises(TypeError):
         immutable(type("Refused", (), body))
+
+
+def test_a_value_works_with_pprint_and_copy_replace() -> None:
+    assert pprint.pformat(Named(1), width=5) == repr(Named(1))
+    assert Named(1).__replace__(name="a") == Named(1, "a")
 
 
 def test_a_class_keeps_its_own_methods() -> None:
