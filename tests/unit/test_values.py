@@ -89,7 +89,7 @@ def test_a_class_that_needs_more_is_refused(body: dict[str, object]) -> None:
 
 def test_a_value_works_with_pprint_and_copy_replace() -> None:
     assert pprint.pformat(Named(1), width=5) == repr(Named(1))
-    assert Named(1).__replace__(name="a") == Named(1, "a")
+    assert Named(1).__replace__(name="a") == Named(1, "a")  # type: ignore[attr-defined]
 
 
 def test_a_class_keeps_its_own_methods() -> None:
