@@ -62,7 +62,7 @@ class StatisticsCollector:
         self._since_s = 0.0
         self._reclock = LatencyCounter()
         self._reclock_check = LatencyCounter()
-        #: The readings before and after each interval. Few ever ask for their differences.
+        #: The readings before and after each interval. `history` subtracts them when a program asks.
         self._history: deque[tuple[Statistics, Statistics]] = deque(maxlen=HISTORY)
         self._last = Statistics()
         self._timeouts = (0, 0)

@@ -81,6 +81,7 @@ class Distances:
         elif pnn in sites.leased and extra_s < sites.extra_s[pnn] - STEP_S:
             until_s = state.now_s + state.silence_s + sites.extra_s[pnn]
             sites.inherited_until_s[pnn] = max(sites.inherited_until_s.get(pnn, 0.0), until_s)
+        # This is the median. Importing `statistics` for it would slow down the start of the daemon.
         sites.round_trip_s[pnn] = sorted(results)[(len(results) - 1) // 2]
         sites.extra_s[pnn] = max(round(extra_s / STEP_S), 1) * STEP_S
 

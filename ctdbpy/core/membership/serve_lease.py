@@ -94,7 +94,7 @@ class ServeLease:
         state = self._state
         if state.is_inactive:
             return
-        # Also if this node has not begun to serve: a recovery may have given it copies already.
+        # Other nodes may now recover without this one. A node that still starts may have copies, too.
         state.membership.distrust()
         if state.runstate < RunState.STARTUP and not state.own.is_remote:
             if not state.is_recovering:
@@ -186,8 +186,8 @@ class ServeLease:
             self._leader_lost()
         is_still = self._serves_nothing()
         far = self._far() if state.sites.extra_s else ()
-        # This runs after each step, so compare the facts first: the rest takes longer. Whatever `told`
-        # depends on has to be among them, or the guard misses a change.
+        # The core calls this after each step. Comparing facts is quicker than making the guard's order.
+        # `facts` must hold every input of that order. Otherwise the guard misses a change.
         facts = (
             *(state.leader, state.is_electing, state.agreement, state.generation, state.capabilities),
             *(state.linked, state.is_inactive, state.sites.remote, is_still, far),
