@@ -67,6 +67,8 @@ class History:
         self._is_complete = asyncio.Event()
         #: Events that other histories have told since they were asked.
         self._told: list[NodeEvent] = []
+        #: The nodes of the histories that have answered since then.
+        self._answered: set[int] = set()
         self._asking = asyncio.Lock()
 
     # -- for readers ----------------------------------------------------------------------------------
@@ -204,6 +206,8 @@ class History:
             found: NodeEvents = decode_reply(Control.GET_EVENTS, reply.data)
             if found.forgotten > self._seen.get(pnn, 0):
                 self._lost[pnn] = found.forgotten
+            if pnn != daemon.pnn and found.entries and 0 < wanted.after < found.entries[0].number - 1:
+                await self._ask_for_last_run(daemon, pnn)
             self._take(each for each in found.entries if each.event.source == pnn)
 
     def _take(self, events: Iterable[NodeEvent]) -> None:
@@ -226,10 +230,20 @@ class History:
 
     # -- between the histories ------------------------------------------------------------------------
 
-    async def _ask_others(self, daemon: Connection) -> None:
-        """Get the events that other nodes' histories have and this one has not."""
+    async def _ask_for_last_run(self, daemon: Connection, pnn: int) -> None:
+        """Get the last events of a daemon that has started again, before those of its new run.
+
+        Perhaps only the history of that node has them, and it has not found the new daemon yet. A node
+        without an API never answers.
+        """
+        until_s = asyncio.get_running_loop().time() + _ANSWERS_S
+        while pnn not in await self._ask_others(daemon) and asyncio.get_running_loop().time() < until_s:
+            pass
+
+    async def _ask_others(self, daemon: Connection) -> set[int]:
+        """Get the events that other nodes' histories have and this one has not. Returns who has answered."""
         async with self._asking:
-            self._told = []
+            self._told, self._answered = [], set()
             until_s = asyncio.get_running_loop().time() + _ANSWERS_S
             await daemon.message(BROADCAST_CONNECTED, SRVID_EVENTS_ASKED, self.position.encode())
             count = -1
@@ -238,23 +252,25 @@ class History:
                 await asyncio.sleep(_QUIET_S)
             self._take(sorted(self._told, key=lambda each: each.number))
             self._told = []
+            return self._answered
 
     async def _listen(self, answers: AsyncIterator[ReqMessage]) -> None:
         async for message in answers:
             entries = NodeEvents.unpack(message.data).entries
             if self._asking.locked():
                 self._told += entries
+                self._answered.add(message.srcnode)
             else:
                 # A busy node has answered late.
                 self._take(sorted(entries, key=lambda each: each.number))
 
     async def _answer(self, daemon: Connection, questions: AsyncIterator[ReqMessage]) -> None:
-        """Tell other histories what they have not got."""
+        """Tell other histories what they have not got, even if that is nothing."""
         async for message in questions:
             if message.srcnode == daemon.pnn:
                 continue
             after = parse_position(message.data.decode("ascii", "replace"))
             later = [each for each in self._events if each.number > after.get(each.event.source, 0)]
-            for first in range(0, len(later), _MESSAGE_EVENTS_MAX):
+            for first in range(0, len(later) or 1, _MESSAGE_EVENTS_MAX):
                 part = NodeEvents(0, tuple(later[first : first + _MESSAGE_EVENTS_MAX]))
                 await daemon.message(message.srcnode, SRVID_EVENTS_TOLD, part.pack())

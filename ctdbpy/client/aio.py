@@ -10,14 +10,14 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Coroutine, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from types import TracebackType
 from typing import Any, Final, Self
 
 from ctdbpy.client.connection import DEFAULT_SOCKET, VOLATILE, NoDaemon, TimeUp
 from ctdbpy.client.protocol import Protocol, answer_of, attach_control, reply_to
 from ctdbpy.client.tasks import spawn
-from ctdbpy.errors import ProtocolError
+from ctdbpy.errors import ClientError, ProtocolError
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import CURRENT_NODE, DbFlag
 from ctdbpy.wire.controls import Control
@@ -188,7 +188,9 @@ class Connection:
             while not queue.empty():
                 queue.get_nowait()
             if self._lost is None:
-                await self.control(Control.DEREGISTER_SRVID, srvid=srvid)
+                # If the connection ends just now, its error must not replace a cancellation of the caller.
+                with suppress(ClientError):
+                    await self.control(Control.DEREGISTER_SRVID, srvid=srvid)
 
     async def _taken_from(self, queue: _Inbox) -> AsyncIterator[packets.ReqMessage]:
         while (message := await queue.get()) is not None:

@@ -12,11 +12,15 @@ import pytest
 from ctdbpy.api.history import History
 from ctdbpy.api.operations import Operations
 from ctdbpy.api.positions import parse_position
+from ctdbpy.client.aio import Connection
 from ctdbpy.client.commands import cluster, daemons, nodes
 from ctdbpy.client.commands.reasons import Event
 from ctdbpy.client.commands.table import Role
 from ctdbpy.client.nodes import Cluster as Nodes
+from ctdbpy.daemon.event_numbers import RUN_MAX
 from ctdbpy.errors import ClientError
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.srvids import SRVID_EVENTS_ASKED
 from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon
 
 
@@ -120,6 +124,46 @@ def test_a_stream_goes_on_at_another_node_when_its_node_is_killed(make: Cluster)
 
             got += await until(first.history.events(got[-1].position), was_last)
             assert len({identity(event) for event in got}) == len(got)
+
+    asyncio.run(main())
+
+
+def test_the_last_events_of_a_run_come_from_the_history_of_their_own_node(make: Cluster) -> None:
+    """That history finds its new daemon later than the others do."""
+    daemons = three(make)
+    far, own = History(daemons[0].socket), History(daemons[2].socket)
+
+    async def collect(history: History, wanted: Callable[[Event], bool]) -> list[Event]:
+        running = asyncio.create_task(history.run())
+        try:
+            return await until(history.events(), wanted)
+        finally:
+            running.cancel()
+
+    async def main() -> None:
+        await collect(far, lambda event: event.told_by == 2)
+        with daemons[2].connect() as connection:
+            nodes.disable(Nodes(connection), node=2)
+        *_, last = await collect(own, lambda event: event.told_by == 2 and "DISABLED" in event.state)
+        daemons[2].end()
+        daemons[2].start()
+        async with (
+            asyncio.timeout(LIMIT_S),
+            await Connection.open(daemons[2].socket) as watcher,
+            watcher.messages(SRVID_EVENTS_ASKED) as questions,
+        ):
+            while not await is_connected(watcher, 0):
+                await watcher.control(Control.PING)
+            new_run = last.number + RUN_MAX // 2
+            read = asyncio.create_task(collect(far, lambda each: each.told_by == 2 and each.number > new_run))
+            for _ in range(2):
+                await anext(questions)
+            running = asyncio.create_task(own.run())
+            assert identity(last) in map(identity, await read)
+            running.cancel()
+
+    async def is_connected(daemon: Connection, pnn: int) -> bool:
+        return (await daemon.control(Control.GET_PID, destnode=pnn)).status > 0
 
     asyncio.run(main())
 
