@@ -41,8 +41,10 @@ _SEND_LIMIT_S: Final = 2.0
 #: duration of a look if that is longer.
 _LOOK_S: Final = 0.005
 _LOOK_PART: Final = 4
-#: A client that has sent nothing for this long sends no more: programs pause between answer and request.
+#: A client that waits for an answer, and has sent nothing for this long, sends no more.
 _QUIET_MS: Final = 250
+#: The same for a client that has all its answers. Its program may only pause before the next request.
+_IDLE_MS: Final = 1000
 #: Packets without data are at most this long, with all header options. SMB's shortest messages are longer.
 _EMPTY_BYTES_MAX: Final = 100
 _HELD_S: Final = 10
@@ -104,7 +106,8 @@ class _Talk:
     @property
     def is_settled(self) -> bool:
         """True if every request has its answer and the client sends no more: it waits for one, or is idle."""
-        return not self.unread and self.sent_ms <= self.received_ms and self.received_ms > _QUIET_MS
+        quiet_ms = _QUIET_MS if self.unsent else _IDLE_MS
+        return not self.unread and self.sent_ms <= self.received_ms and self.received_ms > quiet_ms
 
 
 class _Parting:
