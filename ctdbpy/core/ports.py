@@ -131,11 +131,11 @@ class Records(Protocol):
         the copy has a higher rsn or read-only flags, or this node is its dmaster.
         """
 
-    def vacuum_fetch(self, db_id: int, key: bytes) -> None:
+    def vacuum_fetch(self, db_id: int, key: bytes) -> bool:
         """Have an empty record of another node migrate here, although no client waits for it.
 
-        Sends a NULL call with IMMEDIATE_MIGRATION and VACUUM_MIGRATION. Does nothing if this node has no
-        copy, or owns the record already. When the record arrives empty, it is queued for deletion.
+        Sends a NULL call with IMMEDIATE_MIGRATION and VACUUM_MIGRATION. When the record arrives empty, it is
+        queued for deletion. Returns False, and does nothing, if this node has no copy or owns the record.
         """
 
     def note_vacuum(self, db_id: int, duration_s: float) -> None:

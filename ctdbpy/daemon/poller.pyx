@@ -58,10 +58,11 @@ cdef enum:
     SEAL_BYTES = 131072
     # If a peek returns this much, the data is part of a stream, and is then read the normal way.
     PEEK_BYTES = 4096
-    # After this many turns with a single packet, assume that its sender waits for each answer (see `read`).
-    # Taking every other packet makes the kernel acknowledge it first: 13 % of the daemons' time in a ring
-    # (docs/decisions/012).
+    # After this many turns with a single packet, events do not come in batches.
     LONELY_TURNS = 8
+    # After this many, assume that the sender waits for each answer (see `read`, and docs/decisions/012).
+    # Independent clients seldom have so long a series, and gain nothing by a peek.
+    PEEK_TURNS = 64
     # A link carries data one way, so the kernel acknowledges each small packet by one of its own. Without
     # TCP_QUICKACK it is every other one. The kernel forgets that in each pause: say it again every so many turns.
     SLOW_ACK_TURNS = 17
@@ -111,7 +112,7 @@ cdef class Poller:
     cdef int spin_score
     cdef int spin_rest
     cdef vector[int] behind
-    # Turns in a row that had only one connection to read, and no stream; counts up to LONELY_TURNS.
+    # Turns in a row that had only one connection to read, and no stream; counts up to PEEK_TURNS.
     cdef int lonely_turns
     # A connection with data that was peeked at and handled in this turn, and how many bytes of it still have
     # to be removed from the kernel's buffer.
@@ -367,7 +368,7 @@ cdef class Poller:
         cdef uint64_t start_us = self.engine.now_us
         cdef int n
         # While events come in batches, a spin would only split them up.
-        cdef cbool spins = self.spin_us and (self.lonely_turns == LONELY_TURNS or not self.batching.is_set)
+        cdef cbool spins = self.spin_us and (self.lonely_turns >= LONELY_TURNS or not self.batching.is_set)
         if spins and timeout_us != 0 and start_us < self.last_traffic_us + SPIN_IDLE_US:
             if self.spin_rest > 0:
                 self.spin_rest -= 1
@@ -438,7 +439,7 @@ cdef class Poller:
         self.batching.count(max(n, 0), self.engine.now_us)
         if n > 1:
             self.lonely_turns = 0
-        elif n == 1 and self.lonely_turns < LONELY_TURNS:
+        elif n == 1 and self.lonely_turns < PEEK_TURNS:
             self.lonely_turns += 1
         for i in range(n):
             if self.events[i].data.u64 == INNER:
@@ -469,7 +470,7 @@ cdef class Poller:
         """
         cdef int i
         cdef ssize_t got
-        cdef cbool peeks = self.lonely_turns == LONELY_TURNS and conn.kind == CONN_LINK_IN
+        cdef cbool peeks = self.lonely_turns == PEEK_TURNS and conn.kind == CONN_LINK_IN
         cdef Tls *tls = self.tls_of(conn)
         cdef char *room
         cdef int off = 0

@@ -349,23 +349,25 @@ cdef class RecordsPort(Sites):
     def vacuum_fetch(self, uint32_t db_id, bytes key not None):
         """Bring an empty record from another node to this one, in order to delete it.
 
-        No client waits for it.
+        No client waits for it. Returns False if there is nothing to fetch.
         """
         cdef Db *db = self.need(db_id)
         cdef Header now
         cdef char *p = key
         cdef uint32_t keylen = <uint32_t>len(key)
         cdef bytes packet
-        if self.inactive or self.not_serving(db) or keylen == 0 or db.in_flight.count(<string>key):
-            return
-        if not self.lock(db, p, keylen):
-            return
-        if self.read(db, p, keylen, &now) == RECORD_FOUND and now.dmaster != self.pnn \
-                and now.dmaster < self.node_flags.size():
+        cdef cbool is_elsewhere
+        if self.inactive or self.not_serving(db) or keylen == 0:
+            return False
+        if db.in_flight.count(<string>key) or not self.lock(db, p, keylen):
+            return True
+        is_elsewhere = self.read(db, p, keylen, &now) == RECORD_FOUND and now.dmaster != self.pnn
+        if is_elsewhere and now.dmaster < self.node_flags.size():
             packet = VACUUM_CALL.pack(64 + keylen, 0x43544442, 1, self.generation, 0, 0, self.pnn, 0, 1 | 2, db_id,
                                       0xFF000001, 0, keylen, 0) + key
             self.send_call(db, now.dmaster, 0, packet, len(packet), p, keylen)
         self.unlock(db, p, keylen)
+        return is_elsewhere
 
     def note_vacuum(self, uint32_t db_id, double duration_s):
         """Count a finished vacuum run of a database."""

@@ -185,10 +185,7 @@ class Vacuum:
         """Have empty records migrate here if this node is their lmaster. The next run deletes them."""
         expected: deque[bytes] = deque()
         for batch in batches(keys, STEP):
-            for key in batch:
-                if self._is_elsewhere(database, key):
-                    self._state.records.vacuum_fetch(database.db_id, key)
-                    expected.append(key)
+            expected += [key for key in batch if self._state.records.vacuum_fetch(database.db_id, key)]
             await self._runner.sleep(_PAUSE_S)
         # Wait for the records last, so that this delays no deletion.
         looks = 0
@@ -270,24 +267,24 @@ class Vacuum:
         return OK
 
     def _sort(self, database: Database, batch: list[tuple[bytes, bytes]]) -> _Sorted:
-        state = self._state
+        records, db_id, pnn = self._state.records, database.db_id, self._state.pnn
         todo = _Sorted([], [], {})
         for key, packed in batch:
             try:
-                stored = state.records.fetch(database.db_id, key)
+                stored = records.fetch(db_id, key)
             except Busy:
                 # The record is in use. It will be queued again, or found by a full run.
                 continue
             if stored is None or len(stored) != RecordHeader.SIZE:
                 continue
             rsn, dmaster, _reserved, flags = HEADER.unpack(stored)
-            if dmaster != state.pnn or rsn != HEADER.unpack(packed)[0]:
+            if dmaster != pnn or rsn != HEADER.unpack(packed)[0]:
                 continue
-            lmaster = state.records.lmaster_of(key)
+            lmaster = records.lmaster_of(key)
             if lmaster < 0:
                 break
-            if lmaster != state.pnn:
-                todo.elsewhere.setdefault(lmaster, []).append(RecData(state.pnn, key, stored))
+            if lmaster != pnn:
+                todo.elsewhere.setdefault(lmaster, []).append(RecData(pnn, key, stored))
             elif flags & _READ_ONLY:
                 continue
             elif flags & _HAS_COPIES:

@@ -185,8 +185,12 @@ class FakeRecords:
         del database.records[key]
         return True
 
-    def vacuum_fetch(self, db_id: int, key: bytes) -> None:
+    def vacuum_fetch(self, db_id: int, key: bytes) -> bool:
+        stored = self.databases[db_id].records.get(key)
+        if stored is None or RecordHeader.unpack(stored).dmaster == self.pnn:
+            return False
         self.fetched.append((db_id, key))
+        return True
 
     def note_vacuum(self, db_id: int, duration_s: float) -> None:
         assert duration_s >= 0

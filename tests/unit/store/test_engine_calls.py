@@ -444,12 +444,13 @@ def test_a_vacuum_fetch_brings_an_empty_record_to_its_lmaster_and_deletes_it() -
     engine = pair()
     key = key_of(0)
     engine.tdb(DB).store(key, record(3, 1))
-    engine.vacuum_fetch(DB, key)
-    engine.vacuum_fetch(DB, key)
+    assert engine.vacuum_fetch(DB, key)
+    assert engine.vacuum_fetch(DB, key)
     (sent,) = decoded(engine.take_link(OUT))
     assert isinstance(sent, ReqCall) and sent.flags == CallFlag.VACUUM_MIGRATION | 1
     engine.feed_link(IN, ReqDmaster(GENERATION, 0, 1, sent.reqid, DB, 3, 0, key).encode())
     assert engine.tdb(DB).fetch(key) is None
+    assert not engine.vacuum_fetch(DB, key)
     assert not any(engine.queues(DB).values())
 
 
