@@ -103,6 +103,17 @@ class Reader:
         """Read a u32 length and that many bytes."""
         return self.take(self.u32(field), field)
 
+    def texts(self, limits: Sequence[int], field: str = "text") -> list[str]:
+        """Read one counted text for each limit, which is its greatest length. It is one loop, for speed."""
+        found = []
+        for limit in limits:
+            length = _U32.unpack_from(self._data, self._advance(4, field))[0]
+            if length > limit:
+                raise self.error(field, f"{length} bytes, no more than {limit} are allowed")
+            start = self._advance(length, field)
+            found.append(decode_text(self._data[start : start + length].tobytes()) if length else "")
+        return found
+
     def string(self, count: int, field: str = "string") -> str:
         """Read `count` bytes of text.
 

@@ -17,7 +17,7 @@ from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
 from ctdbpy.values import immutable
-from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries, write_list
+from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_entries, write_list
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.extensions import reason_text
 
@@ -163,20 +163,14 @@ class Profile(Structure):
         pnn, number = reader.u32("pnn"), reader.count(8, "num")
         if number > FIELDS_MAX:
             raise reader.error("num", f"{number} fields, no more than {FIELDS_MAX} are allowed")
-        return cls(pnn, tuple((_text(reader, NAME_MAX), _text(reader, TEXT_MAX)) for _ in range(number)))
+        texts = reader.texts((NAME_MAX, TEXT_MAX) * number)
+        return cls(pnn, tuple(zip(texts[::2], texts[1::2], strict=True)))
 
 
-@lru_cache(maxsize=16)
+@lru_cache(maxsize=64)
 def _cleaned(fields: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...]:
-    """Most nodes of a cluster say the same."""
+    """The leader repeats all profiles in each recovery."""
     return tuple((reason_text(name), reason_text(text)) for name, text in fields)
-
-
-def _text(reader: Reader, limit: int) -> str:
-    length = reader.u32("text")
-    if length > limit:
-        raise reader.error("text", f"{length} bytes, no more than {limit} are allowed")
-    return decode_text(reader.take(length, "text"))
 
 
 @immutable

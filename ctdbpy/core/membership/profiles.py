@@ -125,7 +125,7 @@ def was_shut_out(state: State, pnn: int, generation: int) -> bool:
 
 def pass_on(state: State, nodes: Iterable[int]) -> None:
     """Before a recovery: tell these nodes what this leader knows of each node."""
-    known = Profiles(tuple(state.profiles[pnn] for pnn in sorted(state.profiles)))
+    known = Profiles(tuple(state.profiles[pnn] for pnn in sorted(state.profiles))).pack()
     for pnn in nodes:
         if pnn != state.pnn:
-            state.send_message(pnn, SRVID_PROFILES, known.pack())
+            state.send_message(pnn, SRVID_PROFILES, known)
