@@ -221,6 +221,7 @@ def _run(
     # Modules stay for ever. Without this, every full collection would stop the loop to search them.
     gc.freeze()
     gc.set_threshold(_COLLECT_AFTER)
+    gc.enable()
     try:
         with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
             ended = runner.run(start.serve(records, poller, selector, sockets))
