@@ -14,6 +14,7 @@ import os
 import socket
 import struct
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from ctdbpy.core import inputs
@@ -36,6 +37,8 @@ log = logging.getLogger("ctdbpy.daemon")
 HANGS_S: Final = 5
 #: The first guard has this long to start: a host that boots may be slow to read Python from its disk.
 STARTS_S: Final = 60
+#: `when_running` waits this long for the first guard.
+AWAITED_S: Final = 2.0
 #: Where the guard notes that time, on the page that it shares with the daemon.
 _LOOKED: Final = struct.Struct("<16xq")
 #: Lower limits for the tunables. Below them, ordinary network delays would look like failed nodes.
@@ -90,6 +93,9 @@ class Guard:
         #: The last time that the guard noted, and for how many seconds it has stayed the same.
         self._looked_us = 0
         self._hung_s = 0
+        #: What waits for the first guard; None when the wait is over.
+        self._awaiting: list[Callable[[], None]] | None = []
+        self._awaited: asyncio.TimerHandle | None = None
         self._lease = LeaseWatch(lambda: poller.has_lease, self._later, self._tell_lease)
         #: Called with whether a lease is needed, and how many µs the guard has to write the first one.
         self.on_lease: list[Callable[[bool, int], None]] = [poller.want_lease]
@@ -110,10 +116,23 @@ class Guard:
         """Start the process. Raises HostError if it cannot be started."""
         self._start()
         self._check = self._loop.call_later(1.0, self._check_again)
+        self._awaited = self._loop.call_later(AWAITED_S, self._end_wait)
+
+    def when_running(self, act: Callable[[], None]) -> None:
+        """Call `act` as soon as the first guard has spoken, or has had its time for that."""
+        if self._awaiting is None:
+            act()
+        else:
+            self._awaiting.append(act)
+
+    def _end_wait(self) -> None:
+        acts, self._awaiting = self._awaiting, None
+        for act in acts or ():
+            act()
 
     def stop(self) -> None:
         """Close the socket. The guard then tells the other nodes that this daemon has ended, and ends."""
-        for timer in (self._look, self._check):
+        for timer in (self._look, self._check, self._awaited):
             if timer is not None:
                 timer.cancel()
         self._look = self._check = None
@@ -235,6 +254,9 @@ class Guard:
     def _start(self) -> None:
         self._restarts.started()
         self._process = process = HelperProcess(self._children, "ctdbpy.guard")
+        # On a busy host, an ordinary process takes long to start, and this node is not heard meanwhile.
+        with suppress(OSError):
+            os.setpriority(os.PRIO_PROCESS, process.pid, os.getpriority(os.PRIO_PROCESS, 0))
         self._received.clear()
         self._lease.guard_started()
         process.listen(self._read, self._ended, self._caught_up)
@@ -307,6 +329,7 @@ class Guard:
             self._say_all()
 
     def _read(self, data: bytes) -> None:
+        self._end_wait()
         self._received += data
         for frame in orders.take_frames(self._received):
             self._take(frame)

@@ -11,6 +11,7 @@ import errno
 import logging
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
 from ctdbpy.core import effects, inputs
@@ -104,15 +105,20 @@ class NodeHost:
 
     def connect(self, pnn: int, address: str) -> None:
         """Keep a link to this node, and watch its heartbeats."""
+        self.guard.watch(pnn, address)
+        self.disk.watch(pnn)
+        # A node that joins before its guard runs has no lease, so it would spoil the recovery for all nodes.
+        self.guard.when_running(partial(self._link, pnn, address))
+
+    def _link(self, pnn: int, address: str) -> None:
         self.links.want(pnn, address)
         # Connections of other nodes wait unanswered until this node knows its first peer.
         self.links.start()
-        self.guard.watch(pnn, address)
-        self.disk.watch(pnn)
 
     def disconnect(self, effect: effects.Disconnect) -> None:
         """End the link to a node."""
-        self.links.drop(effect.pnn, effect.reason, forget=effect.forget, refused_s=effect.refused_s)
+        drop = partial(self.links.drop, forget=effect.forget, refused_s=effect.refused_s)
+        self.guard.when_running(partial(drop, effect.pnn, effect.reason))
         if effect.forget:
             self.guard.unwatch(effect.pnn)
 

@@ -58,6 +58,7 @@ def main(descriptor: int) -> int:
     if hello.realtime:
         for outcome in (lock_memory(), raise_priority(URGENT), write_back_free()):
             orders.send_words(control, outcome.done, outcome.text)
+    orders.send_words(control, True, "running")
     loop.run()
     if watchdog_fd >= 0:
         # The daemon has ended, and with it everything that others have to fear.

@@ -160,6 +160,16 @@ def test_a_port_that_another_program_has_is_named(make: Cluster) -> None:
     assert f"cannot hear heartbeats on UDP '{address}' port {daemon.port}: Address already in use" in words
 
 
+def test_a_node_links_only_when_its_guard_runs(pair: list[Daemon]) -> None:
+    """Otherwise it would join without a lease, and the recovery would fail."""
+    node = pair[1]
+    node.end()
+    before = len(node.log())
+    node.start()
+    wait_until(lambda: "its link is up" in node.log()[before:], "it has a link")
+    assert "guard: running" in node.log()[before:].partition("its link is up")[0]
+
+
 def test_a_guard_that_dies_is_started_again(pair: list[Daemon]) -> None:
     first, second = pair
     guard = guard_of(first)

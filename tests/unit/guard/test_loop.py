@@ -118,8 +118,9 @@ class Stand:
             return
         self.received += data
         for frame in orders.take_frames(self.received):
-            assert not isinstance(frame, Words)
-            if isinstance(frame, Carried):
+            if isinstance(frame, Words):
+                assert frame == Words(True, "running")
+            elif isinstance(frame, Carried):
                 self.carried.append(frame)
                 if self.has_link:
                     self.peer.receive(now_us(), 0, frame.data, by_link=True)
