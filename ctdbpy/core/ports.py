@@ -131,12 +131,16 @@ class Records(Protocol):
         the copy has a higher rsn or read-only flags, or this node is its dmaster.
         """
 
-    def vacuum_fetch(self, db_id: int, key: bytes) -> bool:
+    def vacuum_fetch(self, db_id: int, key: bytes) -> None:
         """Have an empty record of another node migrate here, although no client waits for it.
 
-        Sends a NULL call with IMMEDIATE_MIGRATION and VACUUM_MIGRATION. When the record arrives empty, it is
-        queued for deletion. Returns False, and does nothing, if this node has no copy or owns the record.
+        Sends a NULL call with IMMEDIATE_MIGRATION and VACUUM_MIGRATION. Does nothing if this node has no
+        copy, or owns the record already. When the record arrives empty, it is queued for deletion. If
+        it has data again, its owner keeps it.
         """
+
+    def count_fetches(self, db_id: int) -> int:
+        """The number of calls of `vacuum_fetch` that have no answer yet."""
 
     def note_vacuum(self, db_id: int, duration_s: float) -> None:
         """Count a finished vacuum run of this database."""

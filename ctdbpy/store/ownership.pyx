@@ -23,7 +23,7 @@ from libcpp.string cimport string
 
 from ctdbpy.store.calls cimport (
     CALL_DATA, CALL_FETCH_WITH_HEADER, CALL_VACUUM, CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL,
-    OP_REPLY_DMASTER, OP_REPLY_ERROR, OP_REQ_CALL, OP_REQ_DMASTER,
+    OP_REPLY_DMASTER, OP_REPLY_ERROR, OP_REQ_CALL, OP_REQ_DMASTER, REPLY_CALL_DATA,
 )
 from ctdbpy.store.delegation cimport GO_ON, OP_INTERNAL, Delegation
 from ctdbpy.store.engine_types cimport Conn, Db, Header, Pending, hop_bucket, load32, load64, store32, store64
@@ -163,7 +163,6 @@ cdef class Ownership(Delegation):
         cdef const char *key = p + CALL_DATA
         cdef Db *db
         cdef int verdict = LOCKED
-        cdef char *q
         if n < CALL_DATA:
             return DONE
         keylen = load32(p + AT_CALL_KEYLEN)
@@ -171,10 +170,7 @@ cdef class Ownership(Delegation):
             return DONE
         db = self.db(load32(p + AT_CALL_DB_ID))
         if db == NULL:
-            q = self.packet_to_node(requester, OP_REPLY_ERROR, 40, reqid, self.pnn)
-            if q != NULL:
-                store32(q + AT_REPLY_STATUS, <uint32_t>-1)
-                store32(q + AT_REPLY_DATALEN, 0)
+            self.refuse(requester, OP_REPLY_ERROR, reqid)
             return DONE
         if self.not_serving(db):
             self.enqueue(&db.parked, 0, p, n)
@@ -209,6 +205,10 @@ cdef class Ownership(Delegation):
                 self.answer_pending(pending, 0, &header, self.data(), self.datalen())
                 self.answered = True
             return DONE
+        if load32(p + AT_CALL_FLAGS) & CALL_VACUUM and self.datalen() > 0:
+            # The record is in use again. If it moved now, a traverse could miss it on both nodes.
+            self.refuse(requester, OP_REPLY_CALL, reqid)
+            return DONE
         if not header.flags & RO_FLAGS:
             self.hold_until_us = self.held_until(db, key, keylen)
             if self.hold_until_us > self.now_us:
@@ -226,6 +226,13 @@ cdef class Ownership(Delegation):
         if db.flags & DB_STICKY and hopcount >= self.hopcount_make_sticky:
             self.make_sticky(db, key, keylen, self.sticky_us)
         return self.give_away(db, key, keylen, &header, requester, reqid)
+
+    cdef void refuse(self, uint32_t requester, uint32_t operation, uint32_t reqid) noexcept nogil:
+        """Answer a node's call with status -1. After REPLY_ERROR it asks again, after REPLY_CALL it does not."""
+        cdef char *q = self.packet_to_node(requester, operation, REPLY_CALL_DATA, reqid, self.pnn)
+        if q != NULL:
+            store32(q + AT_REPLY_STATUS, <uint32_t>-1)
+            store32(q + AT_REPLY_DATALEN, 0)
 
     cdef void redirect(self, Db *db, const char *key, uint32_t keylen, uint32_t dmaster, char *p,
                        size_t n) noexcept nogil:

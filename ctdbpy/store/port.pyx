@@ -15,8 +15,10 @@ from libcpp.string cimport string
 from libcpp.vector cimport vector
 
 from ctdbpy.errors import StoreError
+from ctdbpy.store.calls cimport CALL_VACUUM
 from ctdbpy.store.connections cimport UPCALL_LEASE_LOST
-from ctdbpy.store.engine_types cimport Counters, Db, DbStats, Header, Latency
+from ctdbpy.store.engine_types cimport Counters, Db, DbStats, Header, Latency, load32
+from ctdbpy.store.fields cimport AT_CALL_FLAGS
 from ctdbpy.store.libtdb cimport (
     tdb_enable_seqnum, tdb_get_flags, tdb_get_seqnum, tdb_increment_seqnum_nonblock,
 )
@@ -349,25 +351,32 @@ cdef class RecordsPort(Sites):
     def vacuum_fetch(self, uint32_t db_id, bytes key not None):
         """Bring an empty record from another node to this one, in order to delete it.
 
-        No client waits for it. Returns False if there is nothing to fetch.
+        No client waits for it.
         """
         cdef Db *db = self.need(db_id)
         cdef Header now
         cdef char *p = key
         cdef uint32_t keylen = <uint32_t>len(key)
         cdef bytes packet
-        cdef cbool is_elsewhere
-        if self.inactive or self.not_serving(db) or keylen == 0:
-            return False
-        if db.in_flight.count(<string>key) or not self.lock(db, p, keylen):
-            return True
-        is_elsewhere = self.read(db, p, keylen, &now) == RECORD_FOUND and now.dmaster != self.pnn
-        if is_elsewhere and now.dmaster < self.node_flags.size():
+        if self.inactive or self.not_serving(db) or keylen == 0 or db.in_flight.count(<string>key):
+            return
+        if not self.lock(db, p, keylen):
+            return
+        if self.read(db, p, keylen, &now) == RECORD_FOUND and now.dmaster != self.pnn \
+                and now.dmaster < self.node_flags.size():
             packet = VACUUM_CALL.pack(64 + keylen, 0x43544442, 1, self.generation, 0, 0, self.pnn, 0, 1 | 2, db_id,
                                       0xFF000001, 0, keylen, 0) + key
             self.send_call(db, now.dmaster, 0, packet, len(packet), p, keylen)
         self.unlock(db, p, keylen)
-        return is_elsewhere
+
+    def count_fetches(self, uint32_t db_id):
+        """The number of calls of `vacuum_fetch` that have no answer yet."""
+        cdef size_t i, count = 0
+        for i in range(self.pending.size()):
+            if self.pending[i].used and self.pending[i].db_id == db_id \
+                    and load32(self.pending[i].packet.data() + AT_CALL_FLAGS) & CALL_VACUUM:
+                count += 1
+        return count
 
     def note_vacuum(self, uint32_t db_id, double duration_s):
         """Count a finished vacuum run of a database."""

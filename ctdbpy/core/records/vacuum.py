@@ -9,7 +9,6 @@ Source: docs/reference 7.5.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, TypeVar
 
@@ -34,9 +33,9 @@ STEP: Final = 200
 _PAUSE_S: Final = 0.005
 #: A database may be vacuumed earlier by this part of the interval.
 _EARLY_PART: Final = 0.05
-#: How often to check whether a requested record has arrived.
+#: How often to check whether the requested records have arrived.
 _LOOK_S: Final = 0.05
-#: How often at most, in one run. A record that is in use again may stay away, and other databases wait.
+#: How often at most, in one run. A client may keep a record locked, and other databases wait.
 _LOOKS_MAX: Final = 40
 #: How long to wait while another vacuum run is under way.
 _RETRY_S: Final = 0.5
@@ -183,31 +182,16 @@ class Vacuum:
 
     async def _fetch(self, database: Database, keys: list[bytes]) -> None:
         """Have empty records migrate here if this node is their lmaster. The next run deletes them."""
-        expected: deque[bytes] = deque()
+        records = self._state.records
         for batch in batches(keys, STEP):
-            expected += [key for key in batch if self._state.records.vacuum_fetch(database.db_id, key)]
+            for key in batch:
+                records.vacuum_fetch(database.db_id, key)
             await self._runner.sleep(_PAUSE_S)
         # Wait for the records last, so that this delays no deletion.
-        looks = 0
-        while expected and looks < _LOOKS_MAX:
-            for _ in range(min(len(expected), STEP)):
-                if self._is_elsewhere(database, expected[0]):
-                    looks += 1
-                    await self._runner.sleep(_LOOK_S)
-                    break
-                expected.popleft()
-            else:
-                await self._runner.sleep(_PAUSE_S)
-
-    def _is_elsewhere(self, database: Database, key: bytes) -> bool:
-        try:
-            stored = self._state.records.fetch(database.db_id, key)
-        except Busy:
-            return True
-        if stored is None or len(stored) < RecordHeader.SIZE:
-            return False
-        dmaster: int = HEADER.unpack_from(stored)[1]
-        return dmaster != self._state.pnn
+        for _ in range(_LOOKS_MAX if keys else 0):
+            if not records.count_fetches(database.db_id):
+                return
+            await self._runner.sleep(_LOOK_S)
 
     async def _scan(self, database: Database) -> None:
         """Queue every empty record that this node owns. A worker searches the file."""

@@ -185,12 +185,16 @@ class FakeRecords:
         del database.records[key]
         return True
 
-    def vacuum_fetch(self, db_id: int, key: bytes) -> bool:
+    def vacuum_fetch(self, db_id: int, key: bytes) -> None:
+        if self._is_elsewhere(db_id, key):
+            self.fetched.append((db_id, key))
+
+    def count_fetches(self, db_id: int) -> int:
+        return sum(each == db_id and self._is_elsewhere(db_id, key) for each, key in self.fetched)
+
+    def _is_elsewhere(self, db_id: int, key: bytes) -> bool:
         stored = self.databases[db_id].records.get(key)
-        if stored is None or RecordHeader.unpack(stored).dmaster == self.pnn:
-            return False
-        self.fetched.append((db_id, key))
-        return True
+        return stored is not None and RecordHeader.unpack(stored).dmaster != self.pnn
 
     def note_vacuum(self, db_id: int, duration_s: float) -> None:
         assert duration_s >= 0

@@ -444,14 +444,38 @@ def test_a_vacuum_fetch_brings_an_empty_record_to_its_lmaster_and_deletes_it() -
     engine = pair()
     key = key_of(0)
     engine.tdb(DB).store(key, record(3, 1))
-    assert engine.vacuum_fetch(DB, key)
-    assert engine.vacuum_fetch(DB, key)
+    engine.vacuum_fetch(DB, key)
+    engine.vacuum_fetch(DB, key)
     (sent,) = decoded(engine.take_link(OUT))
     assert isinstance(sent, ReqCall) and sent.flags == CallFlag.VACUUM_MIGRATION | 1
+    assert engine.count_fetches(DB) == 1
     engine.feed_link(IN, ReqDmaster(GENERATION, 0, 1, sent.reqid, DB, 3, 0, key).encode())
     assert engine.tdb(DB).fetch(key) is None
-    assert not engine.vacuum_fetch(DB, key)
-    assert not any(engine.queues(DB).values())
+    assert not any(engine.queues(DB).values()) and engine.count_fetches(DB) == 0
+
+
+def test_vacuuming_does_not_move_a_record_that_has_data_again() -> None:
+    engine = pair()
+    key = key_of(1)
+    engine.tdb(DB).store(key, record(3, 0, b"again"))
+    flags = CallFlag.VACUUM_MIGRATION | CallFlag.IMMEDIATE_MIGRATION
+    engine.feed_link(IN, ReqCall(GENERATION, 0, 1, 8, flags, DB, CallId.NULL, 0, key).encode())
+    (answer,) = decoded(engine.take_link(OUT))
+    assert isinstance(answer, ReplyCall) and (answer.reqid, answer.status) == (8, -1)
+    assert engine.tdb(DB).fetch(key) == record(3, 0, b"again")
+
+
+def test_a_client_that_waits_behind_a_refused_vacuum_fetch_asks_for_itself() -> None:
+    engine = pair()
+    key = key_of(0)
+    engine.tdb(DB).store(key, record(3, 1))
+    engine.vacuum_fetch(DB, key)
+    (sent,) = decoded(engine.take_link(OUT))
+    assert ask(engine, call(key))[1] == []
+    engine.feed_link(IN, ReplyCall(GENERATION, 0, 1, sent.reqid, -1, b"").encode())
+    (again,) = decoded(engine.take_link(OUT))
+    assert isinstance(again, ReqCall) and not again.flags & CallFlag.VACUUM_MIGRATION
+    assert engine.count_fetches(DB) == 0
 
 
 def test_try_delete_refuses_records_that_another_node_may_need() -> None:
