@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Slows a long traverse down while clients keep the node busy. At full speed it would halve their rate."""
+"""Slows a long traverse down while clients keep the node busy. At full speed it would starve them."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from typing import Final
 
 #: This many parts, of 128 KiB each, always come at full speed. smbd waits for traverses of small databases.
 FREE_PARTS: Final = 8
-#: From this many calls a second on, clients are likely to be short of processor time.
-BUSY_CALLS_PER_S: Final = 3000
+#: From this many calls a second on, a node counts as busy. The number has to be low, because a traverse at
+#: full speed can leave busy clients a tenth of their rate.
+BUSY_CALLS_PER_S: Final = 300
+#: The rate is that of the last one or two windows.
+WINDOW_S: Final = 0.25
 #: About sixty times what the nodes need for one part.
 REST_S: Final = 0.028
 #: A traverse rests only during this share of TraverseTimeout, because a late one ends with records missing.
@@ -19,13 +22,16 @@ class ScanPace:
     """The pace of one traverse. `calls` is always the node's counter of calls for records."""
 
     def __init__(self, now_s: float, calls: int, timeout_s: float) -> None:
-        self._began_s = now_s
-        self._calls = calls
+        #: The time and the counter at the beginning of the last window, and of this one.
+        self._last = self._this = now_s, calls
         self._hurry_s = now_s + timeout_s * SHARE_OF_TIMEOUT
         self._parts = 0
 
     def rests_after_part(self, now_s: float, calls: int) -> bool:
         """Count one more part. Returns True if the next one has to wait for `REST_S`."""
         self._parts += 1
-        is_busy = calls - self._calls > BUSY_CALLS_PER_S * (now_s - self._began_s)
+        if now_s - self._this[0] >= WINDOW_S:
+            self._last, self._this = self._this, (now_s, calls)
+        since_s, calls_then = self._last
+        is_busy = calls - calls_then > BUSY_CALLS_PER_S * (now_s - since_s)
         return is_busy and self._parts > FREE_PARTS and now_s < self._hurry_s

@@ -20,3 +20,13 @@ def test_a_traverse_of_a_quiet_node_never_rests() -> None:
 
 def test_a_traverse_of_a_busy_node_rests_neither_at_first_nor_near_its_time_limit() -> None:
     assert rests(50_000) == list(range(FREE_PARTS + 1, 120))
+
+
+def test_a_traverse_rests_for_clients_that_it_has_slowed_down() -> None:
+    assert rests(1000) == rests(50_000)
+
+
+def test_a_traverse_goes_on_at_full_speed_soon_after_the_clients_have_ended() -> None:
+    pace = ScanPace(0.0, 0, 20)
+    rested = [part for part in range(1, 100) if pace.rests_after_part(part / 10, 5000 * min(part, 20))]
+    assert 20 <= rested[-1] <= 26
