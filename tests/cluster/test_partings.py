@@ -14,7 +14,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
 #: A client that has sent a request, and a slow server at the address that leaves.
 SCRIPT = """
-import select, socket, subprocess
+import select, socket, subprocess, time
 from ctdbpy.host.partings import Partings
 
 subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
@@ -23,6 +23,7 @@ listener = socket.create_server(("127.0.0.1", 0))
 port = listener.getsockname()[1]
 client = socket.create_connection(("127.0.0.1", port))
 server = listener.accept()[0]
+idle_since_s = time.monotonic()
 idle = socket.create_connection(("127.0.0.1", port))
 partings = Partings()
 QUESTION, ANSWER = b"question" * 20, b"answer" * 20
@@ -41,6 +42,7 @@ assert server.recv(1000) == QUESTION
 server.sendall(ANSWER)
 wait("1")
 assert not has_come(client), "it is held back"
+assert time.monotonic() - idle_since_s > 0.9, "a client without an open request may only pause"
 late = socket.socket()
 late.setblocking(False)
 late.connect_ex(("127.0.0.1", port))

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -131,7 +132,7 @@ def test_a_stream_goes_on_at_another_node_when_its_node_is_killed(make: Cluster)
 def test_the_last_events_of_a_run_come_from_the_history_of_their_own_node(make: Cluster) -> None:
     """That history finds its new daemon later than the others do."""
     daemons = three(make)
-    far, own = History(daemons[0].socket), History(daemons[2].socket)
+    far, own = History(str(daemons[0].socket)), History(str(daemons[2].socket))
 
     async def collect(history: History, wanted: Callable[[Event], bool]) -> list[Event]:
         running = asyncio.create_task(history.run())
@@ -154,13 +155,15 @@ def test_the_last_events_of_a_run_come_from_the_history_of_their_own_node(make: 
         ):
             while not await is_connected(watcher, 0):
                 await watcher.control(Control.PING)
-            new_run = last.number + RUN_MAX // 2
-            read = asyncio.create_task(collect(far, lambda each: each.told_by == 2 and each.number > new_run))
+            read = asyncio.create_task(collect(far, partial(is_of_next_run, last)))
             for _ in range(2):
                 await anext(questions)
             running = asyncio.create_task(own.run())
             assert identity(last) in map(identity, await read)
             running.cancel()
+
+    def is_of_next_run(old: Event, event: Event) -> bool:
+        return event.told_by == 2 and (event.number or 0) - (old.number or 0) > RUN_MAX // 2
 
     async def is_connected(daemon: Connection, pnn: int) -> bool:
         return (await daemon.control(Control.GET_PID, destnode=pnn)).status > 0
