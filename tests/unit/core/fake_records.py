@@ -193,8 +193,8 @@ class FakeRecords:
         return sum(each == db_id and self._is_elsewhere(db_id, key) for each, key in self.fetched)
 
     def _is_elsewhere(self, db_id: int, key: bytes) -> bool:
-        stored = self.databases[db_id].records.get(key)
-        return stored is not None and RecordHeader.unpack(stored).dmaster != self.pnn
+        stored = self.databases[db_id].records.get(key, b"")
+        return len(stored) >= RecordHeader.SIZE and RecordHeader.unpack(stored).dmaster != self.pnn
 
     def note_vacuum(self, db_id: int, duration_s: float) -> None:
         assert duration_s >= 0
