@@ -167,11 +167,18 @@ def _masked(transcript: str) -> str:
     return re.sub(r"(?<=(?:OK   |ERROR)      )\d+\.\d{3} ", "<duration> ", masked(transcript))
 
 
-@pytest.mark.timeout(200)
-def test_a_node_is_healthy_only_if_its_scripts_succeed(event_pair: Pair) -> None:
+@pytest.fixture
+def fresh_pair() -> Iterator[Pair]:
+    """Nodes whose health the failing scripts of other tests have not touched."""
+    with pair_of() as both:
+        yield both
+
+
+@pytest.mark.timeout(300)
+def test_a_node_is_healthy_only_if_its_scripts_succeed(fresh_pair: Pair) -> None:
     """Only `monitor` fails: Debian's daemon bans a node whose other events fail again and again."""
     script = '[ "$1" != monitor ] || [ ! -e /tmp/sick ] || { echo "no answer"; exit 1; }'
-    for stand in (event_pair.ours, event_pair.debian):
+    for stand in (fresh_pair.ours, fresh_pair.debian):
         stand.converse([_script("50.service", script)])
         # Our runner starts a new script with the next monitor event.
         stand.converse([_MONITOR])
@@ -186,7 +193,6 @@ def test_a_node_is_healthy_only_if_its_scripts_succeed(event_pair: Pair) -> None
         assert re.match(r"50\.service +ERROR +\d+\.\d{3} .*\n  OUTPUT: no answer\n", told)
         stand.converse(["rm /tmp/sick"])
         wait_until(f"the node with {cluster.flavour} is healthy", lambda: status() == 0, timeout_s=40)
-        stand.converse([f"rm {_LEGACY}/50.service.script", "ctdb setvar MonitorInterval 15"])
 
 
 DEBIANS = [
