@@ -128,9 +128,7 @@ def test_a_kernel_client_keeps_copying_while_its_address_moves(served: Served) -
         options = "username=clerk,password=secret,vers=3.1.1,hard"
         guest.run(f"mount -t cifs -o {options} //{address}/share /mnt", timeout_s=LIMIT_S)
         guest.run(f"mkdir /tmp/many && cd /tmp/many && touch $(seq {FILES})", timeout_s=LIMIT_S)
-        # If cp interrupts the client's kernel thread between the last answer and the end of the connection,
-        # it sends a request that nobody can answer. An idle process interrupts no other one.
-        guest.start("chrt -i 0 cp -r /tmp/many /mnt/copy; echo status $?", "copy")
+        guest.start("cp -r /tmp/many /mnt/copy; echo status $?", "copy")
 
         def count() -> int:
             return len(os.listdir(copied)) if copied.exists() else 0
