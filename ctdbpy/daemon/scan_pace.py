@@ -12,7 +12,7 @@ FREE_PARTS: Final = 8
 BUSY_CALLS_PER_S: Final = 300
 #: The rate is that of the last one or two windows.
 WINDOW_S: Final = 0.25
-#: About sixty times what the nodes need for one part.
+#: Twenty to sixty times what the nodes need for one part, depending on the processor.
 REST_S: Final = 0.028
 #: A traverse rests only during this share of TraverseTimeout, because a late one ends with records missing.
 SHARE_OF_TIMEOUT: Final = 0.6

@@ -169,7 +169,7 @@ def _masked(transcript: str) -> str:
 
 @pytest.fixture
 def fresh_pair() -> Iterator[Pair]:
-    """Nodes whose health the failing scripts of other tests have not touched."""
+    """New nodes. Other tests add scripts that fail, which can make a node unhealthy or ban it."""
     with pair_of() as both:
         yield both
 
