@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from ctdbpy.core.inputs import DiskSight, DiskState, PeerState
 from ctdbpy.wire.constants import INVALID_GENERATION
+from ctdbpy.wire.structures import VnnMap
 
 
 @dataclass(slots=True)
@@ -89,7 +90,7 @@ class Disk:
 
 @dataclass(slots=True)
 class Membership:
-    """Which nodes take part, as recoveries decided. It changes only by the methods here."""
+    """Which nodes take part, as recoveries decided. Only `announced` changes without a method here."""
 
     #: Generations whose copies this node knows to be current. Empty after a suspension, because others
     #: may have recovered without this node.
@@ -100,8 +101,12 @@ class Membership:
     map_is_new: bool = False
     #: Nodes that may serve: those of the current map, and of maps that recoveries have set since.
     may_serve: set[int] = field(default_factory=set)
-    #: Nodes that took part when the newest map was set, including those that cannot be in a map.
+    #: Nodes that were active when the newest map was set, including those that connected too late for it.
     participants: set[int] = field(default_factory=set)
+    #: Nodes that the leader recovers with the newest map: its lmasters, and those without that role.
+    members: set[int] = field(default_factory=set)
+    #: By leader: the generation and the members that it has announced last (`membership.members`).
+    announced: dict[int, VnnMap] = field(default_factory=dict)
     #: Nodes that took part in the last recovery together with this one. All others have to join.
     taken_in: set[int] = field(default_factory=set)
     #: Connected nodes that the map leaves out, and since when. Their leases are not confirmed either.
@@ -111,9 +116,10 @@ class Membership:
         """This node leads a recovery, and has found out which nodes may serve until it ends."""
         self.may_serve = serving
 
-    def begin_map(self, generation: int, participants: Iterable[int]) -> None:
+    def begin_map(self, generation: int, members: set[int], active: Iterable[int] = ()) -> None:
         """A recovery has set a map. Until its end, the nodes of the map before may serve, too."""
-        self.participants = set(participants)
+        self.members = members
+        self.participants = members.union(active)
         self.may_serve |= self.participants
         if self.trusted_generations:
             self.trusted_generations.add(generation)
@@ -123,11 +129,11 @@ class Membership:
         """The recovery that set the newest map has ended, or another one begins."""
         self.map_is_new = False
 
-    def end_map(self, generation: int, serving: set[int], taken_in: set[int]) -> None:
+    def end_map(self, generation: int, serving: set[int]) -> None:
         """A recovery has ended on this node: only the nodes of its map may serve now."""
         self.trusted_generations = {generation}
         self.may_serve = serving
-        self.taken_in = taken_in
+        self.taken_in = set(self.members)
 
     def admit(self, pnns: Iterable[int]) -> None:
         """These remote nodes may serve, too."""

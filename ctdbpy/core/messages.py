@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.membership import members
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import I32, U32, Codec, StructureCodec
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
@@ -41,6 +42,7 @@ def listen(components: Components) -> None:
     components.state.listen(
         SRVID_RECOVERY_WANTED, lambda pnn, _words: components.leader_loop.wanted_elsewhere(pnn)
     )
+    members.listen(components.state)
     for srvid, (codec, act) in _TABLE.items():
         components.state.listen(srvid, _decoding(components, srvid, codec, act))
 

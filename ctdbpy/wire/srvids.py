@@ -30,6 +30,8 @@ SRVID_PLACEMENTS: Final = 0xF4C2 << 48
 SRVID_PROFILES: Final = 0xF4C3 << 48
 #: Our own, between daemons: a heartbeat, if datagrams do not arrive.
 SRVID_HEARTBEAT: Final = 0xF4C4 << 48
+#: Our own, from the leader: all nodes of a recovery, if its vnnmap omits some.
+SRVID_MEMBERS: Final = 0xF4C5 << 48
 #: Our own, between daemons: the ids of the sender's cluster keys.
 SRVID_LINK_KEYS: Final = 0xF4C8 << 48
 #: Our own, between the APIs of nodes: which events of the cluster do you have after this position, and those.

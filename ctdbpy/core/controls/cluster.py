@@ -8,6 +8,7 @@ from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager
 from ctdbpy.core.events.events import EventResult
 from ctdbpy.core.leader.generations import is_later
+from ctdbpy.core.membership import members
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.core.state import NOBODY
@@ -99,7 +100,7 @@ async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) 
     state = components.state
     leader, generation = state.leader, state.generation
     while not (obstacle := _not_for_this_node(components, request)):
-        wait_s = components.serve_lease.leave_out(wanted.map)
+        wait_s = components.serve_lease.leave_out(members.named(state, request.pnn, wanted))
         if wait_s <= 0:
             break
         await components.runner.limit(components.serve_lease.sight_changes(), wait_s, None)
@@ -112,7 +113,8 @@ async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) 
     if not wanted.map or any(state.peer(pnn) is None for pnn in wanted.map):
         return refuse(f"the map {list(wanted.map)} does not name nodes of this cluster")
     state.set_map(wanted.generation, wanted.map)
-    state.membership.begin_map(wanted.generation, (*state.main_active(), *wanted.map))
+    recovered = members.named(state, request.pnn, wanted) | members.presumed(state, request.pnn)
+    state.membership.begin_map(wanted.generation, recovered, state.main_active())
     state.sites.members = frozenset()
     return OK
 

@@ -24,7 +24,7 @@ from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Quorum, State
 from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import I32
-from ctdbpy.wire.constants import BROADCAST_CONNECTED, Capability, NodeFlag, RunState
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
 from ctdbpy.wire.srvids import SRVID_SERVER_RANGE, SRVID_TAKEOVER_RUN, in_range, srvid_of_server
 from ctdbpy.wire.structures import SrvidMessage
 
@@ -250,8 +250,8 @@ class Takeovers:
         if self._allowed_s is not None and state.now_s < self._allowed_s:
             return False
         active = {node.pnn for node in state.nodes if not node.flags & NodeFlag.INACTIVE}
-        members = {pnn for pnn in active if state.nodes[pnn].capabilities & Capability.LMASTER}
-        return members <= set(state.lmasters) <= active and state.sites.members <= active
+        are_all_taken_in = state.membership.taken_in.issuperset(state.main_active())
+        return are_all_taken_in and active.issuperset(state.lmasters) and state.sites.members <= active
 
     def _wait_s(self) -> float:
         """Seconds until no unreachable node can have a lease from this node any more."""

@@ -19,6 +19,7 @@ from ctdbpy.core.leader.left_copies import LEFT_STEP_S, that_count
 from ctdbpy.core.leader.rebuild import KINDS, DatabaseToRebuild, Rebuild
 from ctdbpy.core.leader.remote_nodes import RemoteNodes
 from ctdbpy.core.membership.bans import Bans
+from ctdbpy.core.membership.members import announce
 from ctdbpy.core.membership.profiles import pass_on
 from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.procedures import Runner
@@ -107,7 +108,9 @@ class Recovery:
             await rebuild.all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
             await rebuild.all(nodes, Control.START_RECOVERY)
             await self._agreeing.adopt(rebuild)
-            await rebuild.all(nodes, Control.SETVNNMAP, VnnMap(generation, lmasters).pack())
+            vnnmap = VnnMap(generation, lmasters)
+            announce(state, vnnmap, nodes)
+            await rebuild.all(nodes, Control.SETVNNMAP, vnnmap.pack())
             if lost := self._fencing.lost(state.membership.may_serve):
                 # A stopped or banned node was lost before it reported that its databases are frozen.
                 raise Failed(f"nodes {list(lost)} were lost during the recovery, and may still run")

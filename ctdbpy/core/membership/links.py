@@ -21,7 +21,7 @@ from ctdbpy.core.procedures import Pending, Promise
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import DEAD, HEARD, State
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import Capability, NodeFlag
+from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.srvids import SRVID_REMOTE_LOST
 
@@ -110,13 +110,7 @@ class Links:
     def _is_left_out(self, pnn: int) -> bool:
         """True if the recovery under way already goes on without this node."""
         state = self._state
-        may_be_lmaster = bool(state.nodes[pnn].capabilities & Capability.LMASTER)
-        return (
-            state.is_recovering
-            and state.membership.map_is_new
-            and may_be_lmaster
-            and pnn not in state.lmasters
-        )
+        return state.is_recovering and state.membership.map_is_new and pnn not in state.membership.members
 
     def seen(self, seen: PeerStateChanged) -> str:
         """The guard reports a new state of a node. Returns why the link to it has to be closed, or ""."""

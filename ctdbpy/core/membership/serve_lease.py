@@ -17,7 +17,7 @@ from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import NOBODY, Freeze, Peer, Quorum, State
-from ctdbpy.wire.constants import Capability, NodeFlag, RunState
+from ctdbpy.wire.constants import NodeFlag, RunState
 
 #: A suspended node ends its daemon if databases are not frozen after this time. Freezing needs all record
 #: locks, and local programs hold those only for moments.
@@ -162,16 +162,7 @@ class ServeLease:
         state.lease.suspended = ""
         state.lease.presumed_dead = ""
         participants = state.membership.participants
-        state.membership.end_map(
-            state.generation,
-            participants | {*state.active(), *state.lmasters},
-            # Nodes that connected while the map was made are not in it.
-            {
-                pnn
-                for pnn in participants
-                if pnn in state.lmasters or not state.nodes[pnn].capabilities & Capability.LMASTER
-            },
-        )
+        state.membership.end_map(state.generation, participants | {*state.active(), *state.lmasters})
 
     # -- leader and guard -----------------------------------------------------------------------------
 
@@ -261,10 +252,10 @@ class ServeLease:
 
     # -- nodes outside a new map --------------------------------------------------------------------
 
-    def leave_out(self, lmasters: tuple[int, ...]) -> float:
-        """Stop confirming leases to nodes outside the new map; returns the seconds until the last one ends.
+    def leave_out(self, members: set[int]) -> float:
+        """Stop confirming leases to all but the new members; returns the seconds until the last one ends.
 
-        Every member does so before it accepts the map, so no node outside the map keeps a majority. Stopped
+        Every member does so before it accepts the map, so no other node keeps a majority. Stopped
         and banned nodes still get confirmations, because they count as witnesses. The recovery waits as long
         for them to freeze their databases.
         """
@@ -279,13 +270,9 @@ class ServeLease:
         }
         out = [
             node
-            for node in state.others()
-            if node.pnn not in lmasters
-            # The leader takes part even outside the map. If this node has just started, it does not know the
-            # leader's capabilities yet.
-            and node.pnn != state.leader
-            and not node.flags & _LEAVING
-            and node.capabilities & Capability.LMASTER
+            for node in state.main_others()
+            # The leader takes part even if it is in no map and announces no members, as ctdbd.
+            if node.pnn not in members and node.pnn != state.leader and not node.flags & _LEAVING
         ]
         state.membership.exclude({node.pnn for node in out if node.is_connected}, state.now_s)
         left_s = [self._lease_left_s(node) for node in out]
