@@ -11,7 +11,7 @@ from typing import Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.verdict import TROUBLE
-from ctdbpy.config.facts import ADDRESS, NODE, changes, is_shared, parse_facts
+from ctdbpy.config.facts import ADDRESS, NODE, TUNABLE, changes, is_shared, parse_facts
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import GIVEN_FILE
@@ -158,7 +158,9 @@ def _named_differences(facts: Mapping[int, Mapping[str, str]], what: str) -> Ite
     for name in names:
         by_value: dict[str, list[int]] = {}
         for pnn, each in facts.items():
-            by_value.setdefault(each.get(name, "none"), []).append(pnn)
+            # A node reports all settings and tunables that its release has. It cannot be given another one.
+            if name in each or not name.startswith(("[", TUNABLE)):
+                by_value.setdefault(each.get(name, "none"), []).append(pnn)
         if len(by_value) > 1:
             told = ", ".join(f"'{value}' on {_nodes(pnns)}" for value, pnns in by_value.items())
             yield name, error(f"nodes {what} a different {name}: {told}; make it the same on all nodes")

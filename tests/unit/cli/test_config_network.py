@@ -119,6 +119,16 @@ def test_a_clock_counts_as_wrong_only_if_the_difference_exceeds_the_answers_dela
     ]
 
 
+def test_a_setting_that_an_older_release_lacks_is_no_difference() -> None:
+    running = {
+        0: "[cluster] disk heartbeat threshold = 31\ntunable Newer = 1\nnode 2 = 10.0.0.3\n",
+        1: "",
+    }
+    reports = {pnn: ConfigurationReport(0, running=text) for pnn, text in running.items()}
+    (finding,) = compare(reports, is_file=True)
+    assert "a different node 2: '10.0.0.3' on node 0, 'none' on node 1" in finding.text
+
+
 def test_addresses_that_nodes_see_differently_are_reported() -> None:
     running = {
         0: "node 0 = 10.0.0.1\naddress 192.0.2.1 = /24 on a\naddress 192.0.2.2 = /24 on a\n",
