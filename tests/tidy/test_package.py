@@ -28,6 +28,7 @@ def test_the_package_is_built_at_a_relative_path(tmp_path: Path) -> None:
         "./usr/bin/ctdbctl",
         "./usr/lib/systemd/system/ctdbpyd.service",
         "./usr/lib/python3/dist-packages/ctdbpy/daemon/start.py",
+        "./usr/share/doc/ctdbpy/CHANGELOG.md",
         "./usr/share/man/man8/ctdbpyd.8.gz",
     ):
         assert name in inside, name
