@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 REFERENCE = "debian"
+#: The column that does the same work without a cluster.
+LIMIT = "limit"
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,12 +83,16 @@ class Table:
         for column in columns:
             middle = [self.median(column, metric) for metric in metrics]
             lines.append(f"  {column:<12}" + "".join(f"{_figure(value):>{width}}" for value in middle))
-        for column in columns:
-            if column != REFERENCE and REFERENCE in columns:
-                ratios = [self.ratio(column, metric) for metric in metrics]
-                lines.append(
-                    f"  {'x ' + column:<12}" + "".join(f"{f'{value:.2f}x':>{width}}" for value in ratios)
-                )
+        daemons = [column for column in columns if column != LIMIT]
+        comparisons = [(f"x {column}", column, REFERENCE) for column in daemons if column != REFERENCE]
+        comparisons += [(f"{column}/{LIMIT}", column, LIMIT) for column in daemons]
+        for label, column, reference in comparisons:
+            if reference in columns:
+                ratios = [
+                    f"{self.ratio(column, metric, reference):.2f}x" if self.median(reference, metric) else "-"
+                    for metric in metrics
+                ]
+                lines.append(f"  {label:<12}" + "".join(f"{ratio:>{width}}" for ratio in ratios))
         for target in self._targets:
             if target.column not in columns:
                 continue

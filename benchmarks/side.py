@@ -113,11 +113,7 @@ class Side:
     def __enter__(self) -> Self:
         self.lab.up()
         try:
-            self.cluster.configure()
-            for host in self.lab.nodes:
-                self.cluster.start(host)
-            self.cluster.wait_healthy()
-            self.nodes = [Node(self.lab, host) for host in self.lab.nodes]
+            self.start_cluster()
         except BaseException:
             self.lab.down()
             raise
@@ -131,6 +127,14 @@ class Side:
                 node.close()
         finally:
             self.lab.down()
+
+    def start_cluster(self) -> None:
+        """Start the daemon and the worker of every node."""
+        self.cluster.configure()
+        for host in self.lab.nodes:
+            self.cluster.start(host)
+        self.cluster.wait_healthy()
+        self.nodes = [Node(self.lab, host) for host in self.lab.nodes]
 
     def conditions(self) -> str:
         """Say where the lab's files are, and how the daemons' settings differ from the defaults."""

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The questions of `benchmarks/smb`: what SMB clients get from Debian's smbd on three nodes.
 
-Both daemons run with their default settings, and are asked in turn.
+Both daemons run with their default settings, and are asked in turn. So is the limit: one smbd without
+clustering, which serves all of the same clients on the same cores.
 """
 
 from __future__ import annotations
@@ -9,14 +10,15 @@ from __future__ import annotations
 import argparse
 import re
 import statistics
+import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from types import TracebackType
 from typing import Any, Self
 
 from benchmarks.questions import Column, Figures, Plan, rounds
-from benchmarks.report import Table, Target, machine
-from benchmarks.side import NODES, Node, Side, add_side_options, flavours
+from benchmarks.report import LIMIT, Table, Target, machine
+from benchmarks.side import ANSWER_LIMIT_S, NODES, Node, Side, add_side_options, flavours
 from ctdbpy.errors import LabError
 from ctdbpy.lab.services import Samba
 
@@ -24,6 +26,10 @@ USER, PASSWORD = "clara", "claras-own"
 #: Connections to each node.
 CLIENTS = 4
 IDLE_SESSIONS = 200
+#: For the question `small`: smbclients for each node, and their files. `--seconds` does not change its runs.
+SMBCLIENTS = 2
+SMALL_FILES = 300
+SMALL_FILE_BYTES = 4096
 _TORTURE = "smb2.create.bench-path-contention-shared"
 _TORTURE_SAID = re.compile(r"open\[num/s=([\d,]+)[;,]avslat=([\d.]+)[^]]*\] close\[[^]]*\]\s*\n")
 
@@ -36,12 +42,28 @@ def torture_result(text: str) -> tuple[int, float]:
     return int(said[1].replace(",", "")), float(said[2])
 
 
+def small_file_commands(folder: str, source: str) -> str:
+    """Return smbclient's commands that put copies of `source` into a new folder, get them and delete them."""
+    puts = [f"put {source} {number}" for number in range(SMALL_FILES)]
+    gets = [f"get {number} /dev/null" for number in range(SMALL_FILES)]
+    return ";".join([f"mkdir {folder}", f"cd {folder}", *puts, *gets, "del *", "cd ..", f"rmdir {folder}"])
+
+
+def check_smbclient(status: int, text: str) -> None:
+    """Raise LabError if a command of smbclient has failed. Its exit status only covers the last one."""
+    errors = [line for line in text.splitlines() if "NT_STATUS_" in line]
+    if status or errors:
+        raise LabError(f"cannot use a run of smbclient: {errors[0] if errors else text[-2000:]}")
+
+
 class SmbSide(Side):
     """A cluster of one flavour with Debian's smbd on every node, and a host with SMB clients."""
 
     def __init__(self, flavour: str, *, on_disk: bool = False) -> None:
         super().__init__(flavour, clients=1, on_disk=on_disk)
         self.samba = Samba(self.lab)
+        #: The hosts that clients connect to. Each entry gets the same number of connections.
+        self.servers = list(self.lab.nodes)
         self.load: Node | None = None
         self.addresses: list[str] = []
 
@@ -50,9 +72,9 @@ class SmbSide(Side):
         try:
             self.samba.configure()
             self.samba.add_user(USER, PASSWORD)
-            for host in self.lab.nodes:
+            for host in sorted(set(self.servers)):
                 self.samba.start(host)
-            self.addresses = [self.lab.address(host) for host in self.lab.nodes]
+            self.addresses = [self.lab.address(host) for host in self.servers]
             self.load = Node(self.lab, self.lab.clients[0], "benchmarks.smb_load")
             self.order("prepare", address=self.addresses[0])
             self.order("connect", addresses=self.addresses, clients=CLIENTS)
@@ -80,8 +102,8 @@ class SmbSide(Side):
         settings = [f"--option=torture:{name}={value}" for name, value in options.items()]
         login = f"{USER}%{PASSWORD}"
         runs = []
-        for address in self.addresses:
-            log = self.lab.path(client, f"/tmp/{address}.log")
+        for number, address in enumerate(self.addresses):
+            log = self.lab.path(client, f"/tmp/smbtorture{number}.log")
             log.unlink(missing_ok=True)
             argv = ["smbtorture", f"//{address}/share", "-U", login, *settings, _TORTURE]
             runs.append((self.lab.spawn(client, argv, log), log))
@@ -92,6 +114,37 @@ class SmbSide(Side):
             opens += rate
             waits.append(wait_s)
         return opens, statistics.mean(waits)
+
+    def copy_small_files(self) -> tuple[int, float]:
+        """Have smbclients put, get and delete files. Returns the number of files and the seconds it took."""
+        client = self.lab.clients[0]
+        source = "/tmp/small"
+        self.lab.path(client, source).write_bytes(b"x" * SMALL_FILE_BYTES)
+        began_s = time.monotonic()
+        runs = []
+        for number, address in enumerate(self.addresses * SMBCLIENTS):
+            log = self.lab.path(client, f"/tmp/smbclient{number}.log")
+            log.unlink(missing_ok=True)
+            commands = small_file_commands(f"small{number}", source)
+            argv = ["smbclient", f"//{address}/share", "-U", f"{USER}%{PASSWORD}", "-c", commands]
+            runs.append((self.lab.spawn(client, argv, log), log))
+        for run, log in runs:
+            status = run.wait(timeout_s=ANSWER_LIMIT_S)
+            check_smbclient(status, log.read_text(encoding="utf-8", errors="replace"))
+        return len(runs) * SMALL_FILES, time.monotonic() - began_s
+
+
+class LimitSide(SmbSide):
+    """The same hosts without a cluster daemon. One smbd gets the connections of all nodes."""
+
+    def __init__(self, *, on_disk: bool = False) -> None:
+        # The flavour does not matter: no daemon starts.
+        super().__init__("ctdbpy", on_disk=on_disk)
+        self.samba = Samba(self.lab, options={"clustering": "no"})
+        self.servers = [self.lab.nodes[0]] * NODES
+
+    def start_cluster(self) -> None:
+        """Start nothing."""
 
 
 def targets(metric: str, ratio: float = 1.0) -> list[Target]:
@@ -155,6 +208,22 @@ def ask_create(columns: Sequence[Column], plan: Plan) -> Table:
     return ask_load(columns, plan, "(create) create and delete a file", "files/s", "create_and_delete")
 
 
+def ask_small(columns: Sequence[Column], plan: Plan) -> Table:
+    def measure(column: Column) -> Figures:
+        side = column.side
+        assert isinstance(side, SmbSide), "all sides of these questions have smbd"
+        before_ns = side.spent_ns()
+        files, elapsed_s = side.copy_small_files()
+        spent_ns = side.spent_ns() - before_ns
+        return {"files/s": files / elapsed_s, "daemons' CPU us": spent_ns / 1000 / files}
+
+    title = (
+        f"(small) {SMBCLIENTS * NODES} smbclients put, get and delete {SMALL_FILES} files "
+        f"of {SMALL_FILE_BYTES:,} bytes, each client in its own folder"
+    )
+    return rounds(Table(title), columns, plan, measure)
+
+
 def ask_lock(columns: Sequence[Column], plan: Plan) -> Table:
     title = "(lock) lock and unlock 16 bytes of a file that all clients have open"
     return ask_load(columns, plan, title, "locks/s", "lock_range")
@@ -181,6 +250,7 @@ QUESTIONS: dict[str, Callable[[Sequence[Column], Plan], Table]] = {
     "path": ask_path,
     "many": ask_many,
     "create": ask_create,
+    "small": ask_small,
     "lock": ask_lock,
     "list": ask_list,
     "idle": ask_idle,
@@ -204,6 +274,9 @@ def main() -> int:
             for name in flavours(options)
         ]
         print(f"{NODES} nodes, {CLIENTS * NODES} clients; {columns[0].side.conditions()}", flush=True)
+        if not options.only:
+            columns.append(Column(LIMIT, stack.enter_context(LimitSide(on_disk=options.disk))))
+            print(f"{LIMIT}: one smbd with 'clustering = no' serves all clients", flush=True)
         for name in options.questions or QUESTIONS:
             print(QUESTIONS[name](columns, plan).render(), flush=True)
     return 0

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What benchmarks/smb reads from smbtorture, and what benchmarks/scale says about its bounds."""
+"""What benchmarks/smb reads from its clients, and how tables compare with a limit and with bounds."""
 
 from __future__ import annotations
 
 import pytest
 
-from benchmarks.report import Table
+from benchmarks.report import LIMIT, Table
 from benchmarks.scaling import BOUNDS
-from benchmarks.smb_questions import torture_result
+from benchmarks.smb_questions import check_smbclient, torture_result
 from ctdbpy.errors import LabError
 
 SAID = """Opened 4 connections with qdepth=1 => 4 loops
@@ -26,6 +26,26 @@ def test_the_last_line_of_smbtorture_counts(separator: str) -> None:
 def test_a_failed_smbtorture_is_quoted() -> None:
     with pytest.raises(LabError, match="NT_STATUS_LOGON_FAILURE"):
         torture_result("Failed to connect: NT_STATUS_LOGON_FAILURE\n")
+
+
+def test_a_failed_command_of_smbclient_counts_although_the_last_one_succeeded() -> None:
+    check_smbclient(0, "putting file small as 1\n")
+    with pytest.raises(LabError, match="NT_STATUS_DISK_FULL"):
+        check_smbclient(0, "NT_STATUS_DISK_FULL opening remote file 1\nputting file small as 2\n")
+    with pytest.raises(LabError, match="does not exist"):
+        check_smbclient(1, "small does not exist\n")
+
+
+def test_both_daemons_are_compared_with_the_limit() -> None:
+    table = Table("small")
+    figures = {"debian": (200, 40), "ctdbpy": (400, 10), LIMIT: (800, 0)}
+    table.add({column: {"files/s": rate, "CPU us": cpu_us} for column, (rate, cpu_us) in figures.items()})
+    assert [line.split() for line in table.render().splitlines()[4:]] == [
+        ["limit", "800.0", "0.00"],
+        ["x", "ctdbpy", "2.00x", "0.25x"],
+        ["debian/limit", "0.25x", "-"],
+        ["ctdbpy/limit", "0.50x", "-"],
+    ]
 
 
 def test_the_median_of_all_rounds_is_compared_with_its_bound() -> None:
