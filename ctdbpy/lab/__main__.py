@@ -13,6 +13,7 @@ from collections.abc import Callable
 from ctdbpy.errors import LabError
 from ctdbpy.lab import places, services
 from ctdbpy.lab.lab import Lab
+from ctdbpy.lab.stack import Stack, StackSpec, spec
 
 _NAME = "lab"
 _FOREVER_S = 10.0 * 365 * 86400
@@ -30,9 +31,11 @@ def main() -> int:
 
 
 def _up(arguments: argparse.Namespace) -> int:
+    if wanted := spec.from_options(arguments, arguments.nodes):
+        return _up_stack(arguments, wanted)
     lab = Lab(arguments.name, arguments.nodes, arguments.clients, stays_up=True)
     cluster = None
-    if arguments.flavour != "none":
+    if arguments.flavour in services.FLAVOURS:
         remote = lab.nodes[max(len(lab.nodes) - arguments.remote, 1) :]
         cluster = services.Cluster(
             lab, arguments.flavour, fencing=arguments.fencing, priority=True, remote=remote
@@ -50,6 +53,25 @@ def _up(arguments: argparse.Namespace) -> int:
         for host in lab.nodes:
             samba.start(host)
     return _status(arguments)
+
+
+def _up_stack(arguments: argparse.Namespace, wanted: StackSpec) -> int:
+    if arguments.flavour == "none" or arguments.remote:
+        raise LabError("cannot combine --samba, --fs or --domain with '--flavour none' or --remote")
+    stack = Stack(
+        wanted,
+        arguments.flavour or "ctdbpy",
+        name=arguments.name,
+        clients=arguments.clients,
+        stays_up=True,
+        fencing=arguments.fencing,
+    )
+    stack.lab.up()
+    print(f"lab: starting {wanted} (up to two minutes)", file=sys.stderr)
+    stack.start()
+    _status(arguments)
+    print(f"//{stack.addresses[0]}/{stack.share} is open to {stack.user}, password {services.PASSWORD}")
+    return 0
 
 
 def _sh(arguments: argparse.Namespace) -> int:
@@ -136,13 +158,13 @@ def _parser() -> argparse.ArgumentParser:
     up.add_argument(
         "--flavour",
         choices=[*services.FLAVOURS, "none"],
-        default="none",
-        help="which cluster daemon to run (default: %(default)s, that is bare hosts)",
+        help="which cluster daemon to run (default: ctdbpy in a stack, else none, that is bare hosts)",
     )
     up.add_argument(
         "--remote", type=int, default=0, metavar="N", help="the last N nodes are at a remote site"
     )
     up.add_argument("--fencing", action="store_true", help="switch a lost node off before the others go on")
+    spec.add_options(up)
     sh = add("sh", _sh, "run a command on a host, or a shell")
     sh.add_argument("host", metavar="HOST")
     sh.add_argument("command", nargs=argparse.REMAINDER, metavar="CMD")

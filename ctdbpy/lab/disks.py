@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Prepares the disk of a new host: the machine's /etc with the host's own names, and empty parts of /var."""
+"""Prepares the disk of a new host: its image's /etc with the host's own names, and empty parts of /var."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ _FORGOTTEN = (
 )
 
 
-def prepare(place: Place, host: str, addresses: Mapping[str, str]) -> None:
+def prepare(place: Place, host: str, addresses: Mapping[str, str], image: Path) -> None:
     """Make the disk of `host`. `addresses`: the content of its /etc/hosts, as name to address."""
     disk = place.disk(host)
     for part in KEPT_PARTS + LOST_PARTS:
         (disk / part[1:]).mkdir(parents=True, exist_ok=True)
     place.new_root(host).mkdir()
-    _copy_etc(disk / "etc")
+    _copy_etc(image / "etc", disk / "etc")
     for name in _FORGOTTEN:
         (disk / name).unlink(missing_ok=True)
     # The machine's cluster file would win over those files, and it may name real disks and watchdogs.
@@ -53,7 +53,8 @@ def prepare(place: Place, host: str, addresses: Mapping[str, str]) -> None:
         *(f"{address} {name}" for name, address in addresses.items()),
     ]
     (disk / "etc/hosts").write_text("\n".join(table) + "\n", encoding="ascii")
-    _put_tool(disk / TOOLS[1:] / "ctdbctl", "ctdbpy.cli")
+    if image == Path("/"):
+        _put_tool(disk / TOOLS[1:] / "ctdbctl", "ctdbpy.cli")
     # A host reaches no name server. With the machine's settings, each look-up would wait for a timeout.
     _replace(disk / "etc/resolv.conf", "")
     _replace(disk / "etc/nsswitch.conf", _name_switch(disk / "etc/nsswitch.conf"))
@@ -75,13 +76,13 @@ def _put_tool(path: Path, module: str) -> None:
     path.chmod(0o755)
 
 
-def _copy_etc(target: Path) -> None:
+def _copy_etc(source: Path, target: Path) -> None:
     # cp keeps owners, modes and links. shutil.copytree would lose the group of /etc/shadow.
     copy = subprocess.run(
-        ["cp", "-a", "/etc/.", str(target)], capture_output=True, text=True, timeout=60, check=False
+        ["cp", "-a", f"{source}/.", str(target)], capture_output=True, text=True, timeout=60, check=False
     )
     if copy.returncode != 0:
-        raise LabError(f"cannot copy '/etc' to '{target}': {copy.stderr.strip()}")
+        raise LabError(f"cannot copy '{source}' to '{target}': {copy.stderr.strip()}")
     shutil.rmtree(target / "systemd" / "system", ignore_errors=True)
 
 

@@ -21,7 +21,7 @@ from ctdbpy.lab.places import Actor, Keeping, Place
 
 def main() -> None:
     """Keep the lab named on the command line. With owner pid 0 it stays up until it is told to go down."""
-    name, root, nodes, clients, owner_pid, ready_fd = sys.argv[1:]
+    name, root, owner_pid, ready_fd = sys.argv[1:]
     place = Place(name, Path(root))
     ready = int(ready_fd)
     os.set_inheritable(ready, False)
@@ -32,7 +32,7 @@ def main() -> None:
         # Done first: if the owner is gone already, this raises an error and nothing is built.
         watched = [os.pidfd_open(owner)] if owner else []
         place.write_keeping(Keeping(Actor.of(os.getpid()), Actor.of(owner) if owner else None))
-        switch_pid = _start_switch(place, int(nodes), int(clients), ready)
+        switch_pid = _start_switch(place, ready)
         os.close(ready)
         # Wait until the switch has gone down, because it was told to, or until the owner dies.
         select.select([os.pidfd_open(switch_pid), *watched], [], [])
@@ -44,7 +44,7 @@ def main() -> None:
         places.remove(place)
 
 
-def _start_switch(place: Place, nodes: int, clients: int, ready: int) -> int:
+def _start_switch(place: Place, ready: int) -> int:
     kernel.unshare(kernel.CLONE_NEWPID)
     lifeline_read, lifeline_write = os.pipe()
     pid = os.fork()
@@ -57,7 +57,7 @@ def _start_switch(place: Place, nodes: int, clients: int, ready: int) -> int:
     if select.select([lifeline_read], [], [], 0)[0]:
         os._exit(1)  # The keeper died before this process was set to die with it.
     try:
-        switch.main(place, nodes, clients, ready)
+        switch.main(place, ready)
     except (LabError, OSError) as error:
         print(f"switch: {error}", file=sys.stderr, flush=True)
         os._exit(1)

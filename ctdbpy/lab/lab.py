@@ -15,19 +15,22 @@ import sys
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Any
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import places
-from ctdbpy.lab.places import Place
+from ctdbpy.lab.places import ClusterMount, Layout, Place
 
 _BUILD_LIMIT_S = 60.0
 _DEED_LIMIT_S = 40.0
 DAEMON_LOG = "/var/log/ctdb/log.ctdb"
 _NOTED_LINES = 40
 _END_LIMIT_S = 20.0
+_SHELL_TIMEOUT_S = 180.0
+_REPEAT_S = 0.3
 _MESSAGE_BYTES_MAX = 1 << 17
 _HOST_ENVIRONMENT = {
     "PATH": f"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{places.TOOLS}",
@@ -100,7 +103,7 @@ class Lab:
 
     As a context manager, the lab is up inside the block. It is taken down when its owner (this process) ends
     for any reason, unless it was made with `stays_up`. The hosts' files are in memory, or with `on_disk`
-    in the directory for temporary files.
+    in the directory for temporary files. `places.Layout` explains `servers`, `image` and `cluster`.
     """
 
     def __init__(
@@ -111,10 +114,14 @@ class Lab:
         *,
         stays_up: bool = False,
         on_disk: bool = False,
+        servers: Sequence[str] = (),
+        image: str = "/",
+        cluster: ClusterMount = "directory",
     ) -> None:
         self.name = name or f"lab-{os.getpid()}-{next(_serial)}"
         self.nodes = [f"n{number}" for number in range(nodes)]
         self.clients = [f"c{number}" for number in range(clients)]
+        self.layout = Layout(nodes, clients, servers, image, cluster)
         self.stays_up = stays_up
         self._is_on_disk = on_disk
         self._place: Place | None = None
@@ -128,10 +135,8 @@ class Lab:
         if place is None:
             known = ", ".join(each.name for each in places.every()) or "none"
             raise LabError(f"cannot find lab '{name}': it is not up (labs: {known}; build one with 'up N')")
-        lab = cls(name, 0, 0, stays_up=True)
+        lab = cls(name, **asdict(place.layout()), stays_up=True)
         lab._place = place
-        for host in place.hosts():
-            (lab.nodes if host.startswith("n") else lab.clients).append(host)
         return lab
 
     def __enter__(self) -> Lab:
@@ -156,6 +161,7 @@ class Lab:
         if os.geteuid() != 0:
             raise LabError("cannot build a lab: namespaces need root (run it as root)")
         place = places.create(self.name, on_disk=self._is_on_disk)
+        place.write_layout(self.layout)
         ready_read, ready_write = os.pipe()
         argv = [
             sys.executable,
@@ -163,8 +169,6 @@ class Lab:
             "ctdbpy.lab.keeper",
             place.name,
             str(place.root),
-            str(len(self.nodes)),
-            str(len(self.clients)),
             "0" if self.stays_up else str(os.getpid()),
             str(ready_write),
         ]
@@ -297,9 +301,25 @@ class Lab:
             raise LabError(f"cannot run '{argv[0]}' on '{host}': {answer['error']}")
         return HostProcess(host, argv, caller, answer["pid"])
 
+    def shell(self, host: str, script: str, *, timeout_s: float = _SHELL_TIMEOUT_S) -> str:
+        """Run lines of shell on a host and return their output. Raises `LabError` when one fails."""
+        return self.run(host, ["sh", "-ec", script], timeout_s=timeout_s).stdout
+
+    def wait_for(self, host: str, script: str, *, timeout_s: float = _SHELL_TIMEOUT_S) -> None:
+        """Repeat lines of shell on a host until they succeed. Raises `LabError` with their last output."""
+        deadline_s = time.monotonic() + timeout_s
+        while True:
+            try:
+                self.shell(host, script, timeout_s=timeout_s)
+                return
+            except LabError:
+                if time.monotonic() >= deadline_s:
+                    raise
+            time.sleep(_REPEAT_S)
+
     def path(self, host: str, inside: str) -> Path:
         """Return where a host's own file (`inside`: /etc/…, /run/…, /cluster/…) is seen from outside."""
-        if inside == "/cluster" or inside.startswith("/cluster/"):
+        if (inside == "/cluster" or inside.startswith("/cluster/")) and self.layout.cluster != "empty":
             return self._up().cluster / inside[len("/cluster") :].lstrip("/")
         for part in places.KEPT_PARTS + places.LOST_PARTS:
             if inside == part or inside.startswith(f"{part}/"):
@@ -369,6 +389,14 @@ class Lab:
     def thaw(self, host: str) -> None:
         """Let the processes of a paused host go on."""
         self._do("thaw", host=host)
+
+    def pause_cluster_directory(self) -> None:
+        """Make every access to /cluster wait, on all nodes. Only for a lab with `cluster="fuse"`."""
+        self._do("pause-cluster")
+
+    def resume_cluster_directory(self) -> None:
+        """Let the accesses to /cluster go on."""
+        self._do("resume-cluster")
 
     def limit_disk(self, host: str, megabytes: int) -> None:
         """Give a host without power a separate file system for /var/lib/ctdb, which can then be full."""

@@ -24,10 +24,11 @@ import socket
 import sys
 from dataclasses import dataclass
 from pathlib import Path
+from typing import cast
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import kernel, power
-from ctdbpy.lab.places import KEPT_PARTS, LOST_PARTS, Place
+from ctdbpy.lab.places import KEPT_PARTS, LOST_PARTS, HostKind, Place
 
 REQUEST_BYTES_MAX = 1 << 17
 _OWN_TREES = frozenset(("proc", "sys", "dev", "etc", "run", "tmp", "cluster", "power"))
@@ -44,7 +45,7 @@ def main() -> None:
     try:
         socket.sethostname(host)
         kernel.make_mounts_private()
-        _build_root(place, host, is_node=kind == "node")
+        _build_root(place, host, cast(HostKind, kind))
         console = Console(socket.socket(fileno=int(console_fd)))
     except (LabError, OSError) as error:
         os.write(ready, str(error).encode())
@@ -54,14 +55,16 @@ def main() -> None:
     console.serve()
 
 
-def _build_root(place: Place, host: str, *, is_node: bool) -> None:
-    """Build the host's root directory and enter it: the machine's trees, read-only, and its own parts."""
+def _build_root(place: Place, host: str, kind: HostKind) -> None:
+    """Build the host's root directory and enter it: the trees of its image, read-only, and its own parts."""
+    layout = place.layout()
+    image = layout.root_of(kind)
     disk = place.disk(host)
     for part in LOST_PARTS:
         _empty(disk / part[1:])
     new = str(place.new_root(host))
     kernel.mount("tmpfs", new, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, "mode=755")
-    for entry in os.scandir("/"):
+    for entry in os.scandir(image):
         target = f"{new}/{entry.name}"
         if entry.is_symlink():
             os.symlink(os.readlink(entry.path), target)
@@ -75,13 +78,15 @@ def _build_root(place: Place, host: str, *, is_node: bool) -> None:
     for part in KEPT_PARTS + LOST_PARTS:
         if os.path.isdir(new + part):
             kernel.bind(str(disk / part[1:]), new + part)
-    if is_node:
+    if kind == "node":
         os.makedirs(f"{new}/cluster", exist_ok=True)
-        kernel.bind(str(place.cluster), f"{new}/cluster")
+        if layout.cluster != "empty":
+            kernel.bind(str(place.cluster), f"{new}/cluster")
         switch = new + os.path.dirname(power.SOCKET)
         os.makedirs(switch, exist_ok=True)
         kernel.bind(str(place.power), switch, read_only=True)
-    for tree in _program_trees():
+    # Another image has its own Python, and the product from its package.
+    for tree in _program_trees() if image == Path("/") else ():
         if not os.path.isdir(new + tree):
             os.makedirs(new + tree)
             kernel.bind(tree, new + tree, read_only=True)

@@ -3,6 +3,7 @@
 
 A lab named NAME is one directory:
 
+    layout.json        the lab's hosts, and what they are made of
     keeper.json        pid and start time of the keeper, and of the owner if the lab has one
     keeper.log         messages of the keeper, the switch and the hosts
     control            Unix socket of the switch
@@ -20,9 +21,10 @@ import shutil
 import signal
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
+from typing import Literal
 
 from ctdbpy.errors import LabError
 
@@ -40,10 +42,37 @@ KEPT_PARTS = (
     "/var/log",
     "/var/cache/samba",
     "/var/spool/samba",
+    "/var/lib/glusterd",
+    "/var/lib/ceph",
+    "/var/local",
 )
 LOST_PARTS = ("/run", "/tmp", "/var/tmp")
 #: A host's directory for programs that a package of this tree would install. It comes last in PATH.
 TOOLS = "/etc/lab/bin"
+
+HostKind = Literal["node", "client", "server"]
+ClusterMount = Literal["directory", "fuse", "empty"]
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """The hosts of a lab, and what they are made of.
+
+    - servers: names of the hosts that nodes depend on, such as storage or a domain controller.
+    - image: the root directory of nodes and servers. Clients always have the machine's.
+    - cluster: what nodes find at /cluster. "directory": one directory that all of them share. "fuse": the
+      same behind one FUSE server, which can be paused. "empty": a mount point for a cluster file system.
+    """
+
+    nodes: int
+    clients: int
+    servers: Sequence[str] = ()
+    image: str = "/"
+    cluster: ClusterMount = "directory"
+
+    def root_of(self, kind: HostKind) -> Path:
+        """Return the root directory that a host of this kind is made from."""
+        return Path("/" if kind == "client" else self.image)
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,16 +149,18 @@ class Place:
         """Where the host builds its root directory. From outside, it looks empty."""
         return self.root / "hosts" / host / "root"
 
-    def hosts(self) -> list[str]:
-        """Return the names of the lab's hosts, with or without power."""
-        return sorted(
-            (entry.name for entry in (self.root / "hosts").iterdir()), key=lambda name: int(name[1:])
-        )
+    def write_layout(self, layout: Layout) -> None:
+        self._write("layout.json", layout)
+
+    def layout(self) -> Layout:
+        """Return the lab's layout. It has no hosts while the lab's directory is being made or removed."""
+        try:
+            return Layout(**json.loads((self.root / "layout.json").read_text(encoding="utf-8")))
+        except FileNotFoundError:
+            return Layout(0, 0)
 
     def write_keeping(self, keeping: Keeping) -> None:
-        draft = self.root / "keeper.json.new"
-        draft.write_text(json.dumps(asdict(keeping)), encoding="utf-8")
-        draft.rename(self.root / "keeper.json")
+        self._write("keeper.json", keeping)
 
     def keeping(self) -> Keeping | None:
         """Return the lab's keeper and owner; None while the lab is being built or removed."""
@@ -143,6 +174,11 @@ class Place:
             Actor(**owner) if owner else None,
             fields.get("processes") or _processes(),
         )
+
+    def _write(self, name: str, value: Layout | Keeping) -> None:
+        draft = self.root / f"{name}.new"
+        draft.write_text(json.dumps(asdict(value)), encoding="utf-8")
+        draft.rename(self.root / name)
 
 
 def create(name: str, *, on_disk: bool = False) -> Place:

@@ -1,12 +1,14 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The services of a node host: a cluster daemon of either flavour, and Debian's Samba on top of it.
 
-Both flavours read the same files in /etc/ctdb, and both answer Debian's `ctdb` tool.
+Both flavours read the same files in /etc/ctdb, and both answer Debian's `ctdb` tool. On nodes with an image
+of their own, daemon, tool and event scripts are those of the package that is installed there.
 """
 
 from __future__ import annotations
 
 import configparser
+import contextlib
 import functools
 import json
 import shlex
@@ -22,8 +24,14 @@ from ctdbpy.lab.lab import DAEMON_LOG, HostProcess, Lab
 from ctdbpy.lab.waiting import wait_until
 
 FLAVOURS = ("debian", "ctdbpy")
+#: The user of the demo and of stacks. A domain accepts this password, too.
+USER, PASSWORD = "clara", "Lab-Pass-1"
 
-_PID_FILE = "/run/ctdb/ctdbd.pid"
+#: Debian's ctdbd uses the second directory from 4.25 on.
+_RUN_DIRECTORIES = ("/run/ctdb", "/run/samba/ctdb")
+_FENCE_PROGRAM = "/etc/ctdb/power.py"
+#: Starts the packaged daemon as its systemd unit does: again, a second after a failure.
+_UNIT = "until ctdbpyd; do sleep 1; done"
 _START_LIMIT_S = 180.0
 _STOP_LIMIT_S = 20.0
 _TOOL_LIMIT_S = 120.0
@@ -88,6 +96,7 @@ class Cluster:
         self._secure = secure
         self._remote = list(remote)
         self._priority = priority and _may_take_priority()
+        self._is_packaged = lab.layout.image != "/"
         self._packages: dict[str, str] = {}
         self._daemons: dict[str, HostProcess] = {}
         self._stale_pids: dict[str, int | None] = {}
@@ -99,8 +108,7 @@ class Cluster:
         nodes = "".join(f"{self.lab.address(host, 'private')}\n" for host in self.hosts)
         addresses = "".join(f"{address} pub0\n" for address in self._public_addresses)
         tunables = "".join(f"{name}={value}\n" for name, value in self._tunables.items())
-        lock = self.lab.path(self.lab.nodes[0], "/cluster/.ctdb")
-        lock.mkdir(exist_ok=True)
+        self.lab.shell(self.lab.nodes[0], "mkdir -p /cluster/.ctdb")
         for host in self.lab.nodes:
             etc = self.lab.path(host, "/etc/ctdb")
             etc.mkdir(exist_ok=True)
@@ -112,6 +120,8 @@ class Cluster:
                 self._write_cluster_file(host)
             if self._secure:
                 self._make_key(host)
+            if self._fencing:
+                shutil.copy(power.__file__, self.lab.path(host, _FENCE_PROGRAM))
             if not self._events:
                 for script in etc.glob("events/legacy/*"):
                     script.unlink()
@@ -160,7 +170,7 @@ class Cluster:
 
     def start(self, host: str) -> None:
         """Start the daemon. It is not ready yet when this returns (see `wait_healthy`)."""
-        self.lab.run(host, ["mkdir", "-p", "/run/ctdb"], timeout_s=_TOOL_LIMIT_S)
+        self.lab.run(host, ["mkdir", "-p", *_RUN_DIRECTORIES], timeout_s=_TOOL_LIMIT_S)
         self._stale_pids[host] = self._noted_pid(host)
         argv, environment = self._program(host)
         if self.flavour == "debian":
@@ -169,6 +179,15 @@ class Cluster:
             # It stays in the foreground, and writes to stderr until it has opened its log.
             out = self.log(host).with_name("ctdbpyd.out")
             self._daemons[host] = self.lab.spawn(host, argv, out, env=environment, stay=self.lab.stays_up)
+
+    def enable_script(self, host: str, name: str) -> None:
+        """Enable an event script of the installed package on a running node, and start its service."""
+        if self.flavour == "ctdbpy":
+            self.lab.shell(host, f"ctdbctl script enable {name}")
+        else:
+            # Debian's daemon runs `startup` only when it starts itself.
+            startup = f"CTDB_BASE=/etc/ctdb /usr/share/ctdb/events/legacy/{name}.script startup"
+            self.lab.shell(host, f"{startup}\nctdb event script enable legacy {name}")
 
     def start_second(self, host: str) -> subprocess.CompletedProcess[str]:
         """Start another daemon where one runs already, and return what it printed before it gave up."""
@@ -240,11 +259,18 @@ class Cluster:
         """Run Debian's `ctdb` tool on a node."""
         return self.lab.run(host, ["ctdb", *arguments], timeout_s=_TOOL_LIMIT_S, check=check, input=input)
 
+    def leader(self, asked: str) -> str:
+        """Return the leader, as one node reports it. Raises `LabError` if there is none."""
+        said = self.tool(asked, "leader").stdout.strip()
+        if not said.isdigit():
+            raise LabError(f"cannot tell who leads: '{asked}' says '{said}'")
+        return f"n{said}"
+
     def pid(self, host: str) -> int:
         """Return the daemon's process id as the host sees it. Raises `LabError` if it has no pid file."""
         pid = self._noted_pid(host)
         if pid is None:
-            raise LabError(f"cannot find the cluster daemon of '{host}': it has no pid in '{_PID_FILE}'")
+            raise LabError(f"cannot find the cluster daemon of '{host}': it has no pid file")
         return pid
 
     def log(self, host: str) -> Path:
@@ -284,6 +310,8 @@ class Cluster:
     def _program(self, host: str) -> tuple[list[str], dict[str, str]]:
         if self.flavour == "debian":
             return ["ctdbd"], {}
+        if self._is_packaged:
+            return ["sh", "-c", _UNIT], self._environ
         package = self._packages.get(host) or str(Path(__file__).resolve().parents[2])
         return [sys.executable, "-m", "ctdbpy.daemon"], {"PYTHONPATH": package, **self._environ}
 
@@ -294,7 +322,8 @@ class Cluster:
             cluster += "leader capability = false\n"
             legacy += "lmaster capability = false\n"
         if self._fencing:
-            cluster += f"fence command = {sys.executable} -IS {power.__file__}\n"
+            python = "/usr/bin/python3" if self._is_packaged else sys.executable
+            cluster += f"fence command = {python} -IS {_FENCE_PROGRAM}\n"
         if self._secure:
             cluster += "link security = require\n"
         return (
@@ -304,10 +333,10 @@ class Cluster:
         )
 
     def _noted_pid(self, host: str) -> int | None:
-        try:
-            return int(self.lab.path(host, _PID_FILE).read_text(encoding="ascii"))
-        except (FileNotFoundError, ValueError):
-            return None
+        for directory in _RUN_DIRECTORIES:
+            with contextlib.suppress(FileNotFoundError, ValueError):
+                return int(self.lab.path(host, f"{directory}/ctdbd.pid").read_text(encoding="ascii"))
+        return None
 
     def _check_running(self, host: str) -> None:
         """Raise `LabError` if the daemon has ended, because it will not become healthy then."""

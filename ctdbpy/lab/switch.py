@@ -27,12 +27,14 @@ from pathlib import Path
 from ctdbpy.errors import LabError
 from ctdbpy.lab import disks, kernel, power
 from ctdbpy.lab.lines import Distance, Line
-from ctdbpy.lab.places import Place
+from ctdbpy.lab.places import HostKind, Layout, Place
+from ctdbpy.lab.waiting import wait_until
 
 SIDES = ("private", "public")
 _CABLE = {"private": "priv", "public": "pub"}
 _NET = {"private": "10.77.0", "public": "10.78.0"}
-_CLIENT_FIRST = 101
+#: The last byte of the first address of each kind of host. Public addresses begin at 200.
+_FIRST: dict[HostKind, int] = {"node": 1, "client": 101, "server": 151}
 _NODES_MAX = 100
 _CLIENTS_MAX = 50
 _BOOT_LIMIT_S = 20.0
@@ -51,7 +53,7 @@ class Host:
 
     name: str
     number: int
-    is_node: bool
+    kind: HostKind
     pid: int | None = None
     is_frozen: bool = False
     cuts: dict[str, str] = field(default_factory=dict)
@@ -62,11 +64,11 @@ class Host:
 
     @property
     def sides(self) -> tuple[str, ...]:
-        return SIDES if self.is_node else ("public",)
+        return ("public",) if self.kind == "client" else SIDES
 
     def address(self, side: str) -> str:
-        """Return the host's address. Nodes count from .1 on both sides, clients from .101 in public."""
-        return f"{_NET[side]}.{self.number + (1 if self.is_node else _CLIENT_FIRST)}"
+        """Return the host's address, whose last byte is the same on both sides."""
+        return f"{_NET[side]}.{_FIRST[self.kind] + self.number}"
 
     def port(self, side: str) -> str:
         """Return the name of the cable's end at the switch."""
@@ -77,24 +79,28 @@ class Host:
         return f"{_CABLE[side]}0"
 
 
-def hosts_of(nodes: int, clients: int) -> dict[str, Host]:
-    """Return the hosts of a lab by name: n0, n1 … and c0, c1 …"""
+def hosts_of(layout: Layout) -> dict[str, Host]:
+    """Return the hosts of a lab by name: n0, n1 …, c0, c1 … and its servers."""
+    nodes, clients = layout.nodes, layout.clients
     if not 0 <= nodes <= _NODES_MAX or not 0 <= clients <= _CLIENTS_MAX or nodes + clients == 0:
         raise LabError(
             f"cannot build a lab of {nodes} nodes and {clients} clients: "
             f"give 0 to {_NODES_MAX} nodes and 0 to {_CLIENTS_MAX} clients, and at least one host"
         )
-    named = [Host(f"n{number}", number, True) for number in range(nodes)]
-    named += [Host(f"c{number}", number, False) for number in range(clients)]
+    named = [Host(f"n{number}", number, "node") for number in range(nodes)]
+    named += [Host(f"c{number}", number, "client") for number in range(clients)]
+    named += [Host(name, number, "server") for number, name in enumerate(layout.servers)]
     return {host.name: host for host in named}
 
 
 class Switch:
     """Power and cables of every host of one lab."""
 
-    def __init__(self, place: Place, hosts: dict[str, Host]) -> None:
+    def __init__(self, place: Place) -> None:
         self._place = place
-        self._hosts = hosts
+        self._layout = place.layout()
+        self._hosts = hosts_of(self._layout)
+        self._fuse_server: subprocess.Popen[bytes] | None = None
         self._is_up = True
         #: How many long lines there have been. Each has a bridge of its own name.
         self._lines = 0
@@ -115,6 +121,8 @@ class Switch:
             "freeze": lambda request: self.freeze(self._host(request)),
             "thaw": lambda request: self.thaw(self._host(request)),
             "limit-disk": lambda request: self.limit_disk(self._host(request), int(request["megabytes"])),
+            "pause-cluster": lambda _request: self.signal_fuse_server(signal.SIGSTOP),
+            "resume-cluster": lambda _request: self.signal_fuse_server(signal.SIGCONT),
             "down": lambda _request: self.down(),
         }
 
@@ -134,7 +142,9 @@ class Switch:
             addresses[host.name] = host.address(host.sides[0])
             addresses[f"{host.name}-pub"] = host.address("public")
         for host in self._hosts.values():
-            disks.prepare(self._place, host.name, addresses)
+            disks.prepare(self._place, host.name, addresses, self._layout.root_of(host.kind))
+        if self._layout.cluster == "fuse":
+            self._start_fuse_server()
         self.power_on(list(self._hosts.values()))
 
     def serve(self, control: socket.socket, strip: socket.socket) -> None:
@@ -214,6 +224,21 @@ class Switch:
         shutil.copytree(part, new, dirs_exist_ok=True)
         # From now on hosts find it in place of the directory, which is still seen outside of the lab.
         kernel.bind(str(new), str(part))
+
+    # --- the shared directory ---------------------------------------------------------------------
+
+    def signal_fuse_server(self, number: signal.Signals) -> None:
+        """Pause or resume the server of /cluster. While it is paused, every access on every node waits."""
+        if self._fuse_server is None:
+            raise LabError("cannot pause or resume '/cluster': this lab has no FUSE server for it")
+        self._fuse_server.send_signal(number)
+
+    def _start_fuse_server(self) -> None:
+        """Mount the shared directory over itself. All nodes get this one mount, so its locks hold for all."""
+        directory = str(self._place.cluster)
+        options = "attr_timeout=0,entry_timeout=0,direct_io"
+        self._fuse_server = subprocess.Popen(["bindfs", "-f", "-o", options, directory, directory])
+        wait_until("bindfs serves '/cluster'", lambda: os.path.ismount(directory), timeout_s=_BOOT_LIMIT_S)
 
     # --- cables -----------------------------------------------------------------------------------
 
@@ -352,10 +377,8 @@ class Switch:
     def _answer_node(self, message: bytes) -> bytes:
         """Answer a node's request, like "off 10.77.0.2", with the host's new state or with the error."""
         deed, _blank, address = message.decode(errors="replace").partition(" ")
-        host = next(
-            (each for each in self._hosts.values() if each.is_node and each.address("private") == address),
-            None,
-        )
+        nodes = {each.address("private"): each for each in self._hosts.values() if each.kind == "node"}
+        host = nodes.get(address)
         if host is None:
             return f"no node has the private address '{address}'".encode()
         try:
@@ -404,7 +427,7 @@ class Switch:
                     host.name,
                     str(listener.fileno()),
                     str(ready_write),
-                    "node" if host.is_node else "client",
+                    host.kind,
                 ]
                 host.pid = _fork_apart(argv, (listener.fileno(), ready_write))
         finally:
@@ -416,7 +439,7 @@ class Switch:
         outside = []
         inside = ["link set lo up"]
         for index, side in enumerate(host.sides):
-            kind = 0 if host.is_node else 1
+            kind = list(_FIRST).index(host.kind)
             # Always the same hardware address: neighbours still know the one from before a power cut.
             card = f"02:00:00:0{index}:0{kind}:{host.number:02x}"
             far_end = f"name {host.interface(side)} address {card} netns {pid}"
@@ -429,7 +452,7 @@ class Switch:
         self._set_neighbours(host)
 
 
-def main(place: Place, nodes: int, clients: int, ready: int) -> None:
+def main(place: Place, ready: int) -> None:
     """Build the lab and serve it, as its process 1. `ready` gets "ok" or the error."""
     kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWNET | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC)
     kernel.make_mounts_private()
@@ -438,7 +461,7 @@ def main(place: Place, nodes: int, clients: int, ready: int) -> None:
         socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as strip,
     ):
         try:
-            switch = Switch(place, hosts_of(nodes, clients))
+            switch = Switch(place)
             for listener, path in (
                 (control, place.control),
                 (strip, place.power / os.path.basename(power.SOCKET)),

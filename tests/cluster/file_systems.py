@@ -18,17 +18,6 @@ from tests.cluster.guest import Guest
 PLACE: Final = "/clusterfs"
 _LIMIT_S: Final = 120.0
 
-#: By default GlusterFS keeps data on each node, and delays writes. With these settings and mount options, all
-#: nodes see changes at once. docs/qualification.md has them for administrators.
-GLUSTER_COHERENT: Final = {
-    "performance.write-behind": "off",
-    "performance.quick-read": "off",
-    "performance.stat-prefetch": "off",
-    "performance.open-behind": "off",
-    "cluster.eager-lock": "off",
-}
-GLUSTER_MOUNT: Final = "direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,acl"
-
 
 def shell(lab: Lab, host: str, line: str) -> str:
     """Run a line of shell on a host, and return its output."""

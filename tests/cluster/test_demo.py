@@ -47,3 +47,12 @@ def test_the_demo_runs_to_its_end() -> None:
 def test_nothing_is_lost_in_ten_minutes_of_faults() -> None:
     told = _demo("--minutes", str(_TEN_MINUTES_S / 60), limit_s=_TEN_MINUTES_S + 280)
     assert "0 lost or wrong" in told
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2400)
+def test_the_demo_loses_nothing_on_the_newest_samba_with_cephfs_and_a_domain() -> None:
+    told = _demo("--samba", "4.25", "--fs", "cephfs", "--domain", "--mailboxes", "15", limit_s=2380)
+    assert "log in as LAB\\clara" in told
+    assert "0 lost or wrong" in told
+    assert "0 of 135" in told

@@ -18,6 +18,13 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, places, power, wait_until
 
 _ROOT = Path(__file__).resolve().parents[2]
+_LOCK_AND_STAY = """
+import fcntl, signal
+file = open("/cluster/file", "a")
+fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+print("locked", flush=True)
+signal.pause()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -439,3 +446,32 @@ def _wait_no_process(lab: Lab, host: str, name: str) -> None:
         lambda: lab.run(host, ["pgrep", "-x", name], timeout_s=5, check=False).returncode == 1,
         timeout_s=5,
     )
+
+
+def test_a_server_is_on_both_networks_and_has_no_cluster_directory() -> None:
+    with Lab(nodes=1, clients=1, servers=["store"]) as lab:
+        assert _hears(lab, "n0", "store") and _hears(lab, "c0", "store-pub")
+        assert lab.run("store", ["test", "-e", "/cluster"], timeout_s=10, check=False).returncode == 1
+        assert list(Lab.find(lab.name).layout.servers) == ["store"]
+
+
+def test_nodes_share_no_files_in_an_empty_mount_point() -> None:
+    with Lab(nodes=2, clients=0, cluster="empty") as lab:
+        lab.shell("n0", "touch /cluster/own")
+        assert lab.shell("n1", "ls /cluster") == ""
+
+
+def test_a_shared_directory_behind_fuse_has_common_locks_and_can_be_paused() -> None:
+    with Lab(nodes=2, clients=0, cluster="fuse") as lab:
+        lock = [sys.executable, "-c", _LOCK_AND_STAY]
+        log = lab.path("n0", "/tmp/log")
+        lab.spawn("n0", lock, log)
+        wait_until("n0 has the lock", log.read_text, timeout_s=30)
+        assert "BlockingIOError" in lab.run("n1", lock, timeout_s=30, check=False).stderr
+
+        lab.pause_cluster_directory()
+        listing = lab.spawn("n1", ["ls", "/cluster"], lab.path("n1", "/tmp/log"))
+        lab.wait_for("n1", f"grep -E 'fuse|request_wait' /proc/{listing.pid}/wchan", timeout_s=30)
+        assert listing.poll() is None
+        lab.resume_cluster_directory()
+        assert listing.wait(timeout_s=30) == 0

@@ -16,12 +16,11 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
+from ctdbpy.lab.stack.storage import GLUSTER_COHERENT, GLUSTER_MOUNT
 from ctdbpy.qualify.report import Outcome, Report, Verdict
 from ctdbpy.qualify.run import PREFIX, Options, run
 from ctdbpy.qualify.stage import QUICK
 from tests.cluster.file_systems import (
-    GLUSTER_COHERENT,
-    GLUSTER_MOUNT,
     PLACE,
     mount_gluster,
     mount_ocfs2,

@@ -10,14 +10,21 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab import places
 from ctdbpy.lab.demo import endurance, story
 from ctdbpy.lab.demo.screen import Screen
-from ctdbpy.lab.demo.stage import Stage
+from ctdbpy.lab.demo.stage import NODES, LocalStage, StackStage
+from ctdbpy.lab.stack import spec
 
 _NAME = "demo"
 
 
 def main() -> int:
     """Run the demo and return its exit code."""
-    given = _parser().parse_args()
+    parser = _parser()
+    given = parser.parse_args()
+    wanted = spec.from_options(given, NODES)
+    if wanted and given.minutes:
+        parser.error(
+            "--minutes does not go with --samba, --fs or --domain: ./dev bench clients has their faults"
+        )
     screen = Screen()
     name: str = given.name
     if places.find(name) is not None:
@@ -26,12 +33,16 @@ def main() -> int:
             file=sys.stderr,
         )
         return 1
-    stage = Stage(name, stays_up=given.keep, for_administrators=bool(given.minutes))
     is_good = False
     try:
+        stage = (
+            StackStage(wanted, name, stays_up=given.keep)
+            if wanted
+            else LocalStage(name, stays_up=given.keep, for_administrators=bool(given.minutes))
+        )
         stage.lab.up()
         try:
-            if given.minutes:
+            if isinstance(stage, LocalStage) and given.minutes:
                 result = endurance.endure(stage, screen, given.minutes * 60.0, given.seed)
             else:
                 result = story.play(stage, screen, given.mailboxes)
@@ -83,6 +94,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--seed", type=int, default=0, metavar="N", help="of the faults' order (default: by chance)"
     )
+    spec.add_options(parser)
     return parser
 
 

@@ -24,9 +24,9 @@ from typing import Any, Final
 
 from ctdbpy.lab.demo import voicemail
 from ctdbpy.lab.demo.share import Refused, Share
+from ctdbpy.lab.services import PASSWORD, USER
 
 SHARE: Final = "voicemail"
-USER, PASSWORD = "clara", "clara's own"
 _LINE_EVERY_NS: Final = 50_000_000
 _BETWEEN_MESSAGES_S: Final = 0.05
 
@@ -130,6 +130,7 @@ def _checksum(content: bytes) -> str:
 def main() -> None:
     """Run the program that the command line names."""
     parser = argparse.ArgumentParser()
+    parser.add_argument("--user", default=USER)
     kinds = parser.add_subparsers(dest="kind", required=True)
     for kind, words in (
         ("copy", ("address", "source", "mailboxes")),
@@ -143,7 +144,7 @@ def main() -> None:
         if kind == "write":
             one.add_argument("mailbox", nargs="+")
     given = parser.parse_args()
-    share = Share(given.address, SHARE, USER, PASSWORD)
+    share = Share(given.address, SHARE, given.user, PASSWORD)
     if given.kind == "copy":
         copy(share, Path(given.source), int(given.mailboxes))
     elif given.kind == "verify":

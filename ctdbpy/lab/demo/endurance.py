@@ -16,8 +16,8 @@ from typing import Final
 from ctdbpy.lab.demo import voicemail
 from ctdbpy.lab.demo.programs import Program
 from ctdbpy.lab.demo.screen import Screen
-from ctdbpy.lab.demo.stage import ADDRESSES, Stage
-from ctdbpy.lab.demo.story import UNSERVED_MAX_S, Result
+from ctdbpy.lab.demo.stage import ADDRESSES, UNSERVED_MAX_S, LocalStage
+from ctdbpy.lab.demo.story import Result
 from ctdbpy.lab.demo.troubles import DEEDS, FAULTS, ROLLING_RESTART
 
 _EVERY_S: Final = 30.0
@@ -37,7 +37,7 @@ class _Wait:
     others_s: float
 
 
-def endure(stage: Stage, screen: Screen, seconds: float, seed: int) -> Result:
+def endure(stage: LocalStage, screen: Screen, seconds: float, seed: int) -> Result:
     """Have messages left at every address, with faults, until the time is up. Raises LabError."""
     seed = seed or secrets.randbelow(1_000_000) + 1
     result = Result()
@@ -89,7 +89,7 @@ def _plan(chance: random.Random, hosts: list[str]) -> Iterator[tuple[str, str, f
                 yield name, host, chance.uniform(*_LASTS_S)
 
 
-def _trouble(stage: Stage, writers: dict[str, Program], name: str, host: str, lasts_s: float) -> _Wait:
+def _trouble(stage: LocalStage, writers: dict[str, Program], name: str, host: str, lasts_s: float) -> _Wait:
     """Cause a fault, repair it, and wait until everything works as before."""
     trouble, everyone = _TROUBLES[name], list(writers.values())
     own = {address for address, holder in stage.holders(host).items() if holder == host and trouble.hits}
@@ -129,7 +129,7 @@ def _judge_waits(result: Result, waits: list[_Wait]) -> None:
         )
 
 
-def _judge_messages(stage: Stage, screen: Screen, result: Result, writers: list[Program]) -> None:
+def _judge_messages(stage: LocalStage, screen: Screen, result: Result, writers: list[Program]) -> None:
     left = [
         voicemail.Message(*line["message"])
         for writer in writers
@@ -142,5 +142,5 @@ def _judge_messages(stage: Stage, screen: Screen, result: Result, writers: list[
     result.add("messages left at three addresses", f"{len(left):,}, {len(wrong)} lost or wrong", not wrong)
 
 
-def _attend_until(stage: Stage, writers: list[Program], moment_s: float) -> None:
+def _attend_until(stage: LocalStage, writers: list[Program], moment_s: float) -> None:
     stage.attend(writers, lambda: time.monotonic() >= moment_s, limit_s=_LIMIT_S)

@@ -20,8 +20,10 @@ from ctdbpy.errors import LabError
 _CONNECT_LIMIT_S: Final = 0.1
 _RETRY_S: Final = 0.01
 #: Without a tickle or a reset, the client only notices after this time that no answer will come.
-_ANSWER_LIMIT_S: Final = 20.0
-_GIVE_UP_S: Final = 60.0
+#: Windows waits as long.
+_ANSWER_LIMIT_S: Final = 60.0
+#: CephFS can keep the files of a dead node for five minutes.
+_GIVE_UP_S: Final = 360.0
 _READ_BYTES: Final = 65536
 _ALL: Final = smb3structs.FILE_SHARE_READ | smb3structs.FILE_SHARE_WRITE | smb3structs.FILE_SHARE_DELETE
 #: Errors about a session that no longer exists, or from a server that is about to end.
@@ -57,7 +59,7 @@ class Share:
     def __init__(self, address: str, share: str, user: str, password: str) -> None:
         self.address = address
         self._share = share
-        self._user = user
+        self._domain, _backslash, self._user = user.rpartition("\\")
         self._password = password
         self._connection: SMBConnection | None = None
         self._tree = 0
@@ -185,7 +187,7 @@ class Share:
                 preferredDialect=smb3structs.SMB2_DIALECT_30,
             )
             self._connection = made
-            made.login(self._user, self._password)
+            made.login(self._user, self._password, self._domain)
             self._tree = made.connectTree(self._share)
         return self._connection.getSMBServer()
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -11,33 +12,140 @@ from typing import Final
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.demo import clock
-from ctdbpy.lab.demo.client import PASSWORD, SHARE, USER
+from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.programs import Program
 from ctdbpy.lab.lab import Lab
-from ctdbpy.lab.services import Cluster, Samba
+from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
+from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.waiting import wait_until
 
 NODES: Final = 3
 ADDRESSES: Final = tuple(f"10.78.0.{200 + number}" for number in range(NODES))
 LIMIT_S: Final = 60.0
+#: On the shared directory, no address may be without service for longer than this.
+UNSERVED_MAX_S: Final = 2.0
 #: The size of /var/lib/ctdb on each machine that has a disk of limited size.
 DISK_MB: Final = 160
 _CLIENT: Final = "ctdbpy.lab.demo.client"
 
 
-class Stage:
-    """The cluster, and the programs that use it.
+class Stage(ABC):
+    """The cluster, and the programs that use it."""
+
+    #: What the nodes run, and how their leader is chosen.
+    title: str
+    quorum: str
+    #: No client may wait longer in a failover. None where that time is the file system's.
+    wait_max_s: float | None = None
+
+    def __init__(self, cluster: Cluster, user: str) -> None:
+        self.lab = cluster.lab
+        self.cluster = cluster
+        self._user = user
+        self._programs: list[Program] = []
+
+    @property
+    def hosts(self) -> list[str]:
+        """The nodes of the cluster."""
+        return self.cluster.hosts
+
+    @abstractmethod
+    def start(self) -> None:
+        """Start the cluster daemons, which start Samba, and wait until each node has an address."""
+
+    @abstractmethod
+    def boot(self, host: str) -> None:
+        """Give a node its power back, and start its daemon."""
+
+    @abstractmethod
+    def stored(self, host: str) -> Path:
+        """Return a directory with the files that this node sees in the share now."""
+
+    def close(self) -> None:
+        """End the programs."""
+        for program in self._programs:
+            program.close()
+        self._programs.clear()
+
+    # -- programs that use the cluster ------------------------------------------------------------
+
+    def client(self, name: str, *arguments: str) -> Program:
+        """Start a program of the client host."""
+        program = Program(self.lab, "c0", _CLIENT, ("--user", self._user, *arguments), name)
+        self._programs.append(program)
+        return program
+
+    def attend(self, programs: Sequence[Program], until: Callable[[], bool], *, limit_s: float) -> None:
+        """Read the programs' reports until `until` returns true. Raises `LabError` after `limit_s`."""
+        deadline_s = time.monotonic() + limit_s
+        while True:
+            for program in programs:
+                program.look()
+            if until():
+                return
+            if time.monotonic() > deadline_s:
+                late = {program.name: program.lines[-1:] for program in programs}
+                raise LabError(
+                    f"cannot wait longer for the clients after {limit_s:g} s: they last said {late}"
+                )
+            time.sleep(0.02)
+
+    # -- where things are -------------------------------------------------------------------------
+
+    def holders(self, asked: str) -> dict[str, str]:
+        """Return which host has which address, as one node reports it."""
+        said = self.cluster.tool(asked, "ip", "all", check=False).stdout.splitlines()[1:]
+        pairs = [line.split()[:2] for line in said]
+        return {address: f"n{pnn}" for address, pnn in pairs if pnn != "-1"}
+
+    def wait_spread(self) -> None:
+        """Wait until all nodes are healthy, each has an address, and all report the same about that."""
+
+        def is_spread() -> bool:
+            views = [self.holders(host) for host in self.hosts]
+            return all(view == views[0] and len(set(view.values())) == NODES for view in views)
+
+        self.cluster.wait_healthy()
+        wait_until("each node has an address", is_spread, timeout_s=LIMIT_S, pause_s=0.2)
+
+
+class StackStage(Stage):
+    """The cluster on a stack: the Debian package with default settings, with the chosen Samba and storage."""
+
+    quorum = "a majority has chosen it, and the cluster lock is on the file system"
+
+    def __init__(self, spec: StackSpec, name: str, *, stays_up: bool) -> None:
+        self._stack = Stack(spec, "ctdbpy", name=name, stays_up=stays_up, share=SHARE)
+        super().__init__(self._stack.cluster, self._stack.user)
+        self.title = f"{spec}; clients log in as {self._stack.user}"
+
+    def start(self) -> None:
+        self._stack.start()
+
+    def boot(self, host: str) -> None:
+        self._stack.boot(host)
+
+    def stored(self, host: str) -> Path:
+        return self._stack.copy_out(host)
+
+
+class LocalStage(Stage):
+    """The cluster on this machine's Samba and one shared directory, run from the source tree.
 
     With `for_administrators` there is one more machine, which can join the cluster. Then every machine has a
     disk that can be full and a clock that can jump.
     """
 
+    title = "Debian's Samba, and one shared directory"
+    quorum = "a majority has chosen it; there is no lock file"
+    wait_max_s = UNSERVED_MAX_S
+
     def __init__(self, name: str | None, *, stays_up: bool, for_administrators: bool = False) -> None:
         self._for_administrators = for_administrators
-        self.lab = Lab(name, nodes=NODES + for_administrators, clients=1, stays_up=stays_up)
+        lab = Lab(name, nodes=NODES + for_administrators, clients=1, stays_up=stays_up)
         # Without a cluster lock: the majority of three nodes decides.
-        self.cluster = Cluster(
-            self.lab,
+        cluster = Cluster(
+            lab,
             "ctdbpy",
             scripts=("05.system", "50.samba") if for_administrators else ("50.samba",),
             options={
@@ -50,14 +158,9 @@ class Stage:
             environ=clock.ENVIRON if for_administrators else None,
             priority=True,
         )
-        self._samba = Samba(self.lab)
-        self._programs: list[Program] = []
+        super().__init__(cluster, USER)
+        self._samba = Samba(lab)
         self._without_smbd: set[str] = set()
-
-    @property
-    def hosts(self) -> list[str]:
-        """The nodes of the cluster."""
-        return self.cluster.hosts
 
     @property
     def store(self) -> Path:
@@ -65,7 +168,6 @@ class Stage:
         return self.lab.path("n0", f"/cluster/{SHARE}")
 
     def start(self) -> None:
-        """Start the cluster daemons, which start Samba, and wait until each node has an address."""
         if self._for_administrators:
             clock.install(self.lab)
             for host in self.lab.nodes:
@@ -86,34 +188,12 @@ class Stage:
         self._samba.add_user(USER, PASSWORD)
         self.wait_spread()
 
-    def close(self) -> None:
-        """End the programs."""
-        for program in self._programs:
-            program.close()
-        self._programs.clear()
+    def boot(self, host: str) -> None:
+        self.lab.power_on(host)
+        self.cluster.start(host)
 
-    # -- programs that use the cluster ------------------------------------------------------------
-
-    def client(self, name: str, *arguments: str) -> Program:
-        """Start a program of the client host."""
-        program = Program(self.lab, "c0", _CLIENT, arguments, name)
-        self._programs.append(program)
-        return program
-
-    def attend(self, programs: Sequence[Program], until: Callable[[], bool], *, limit_s: float) -> None:
-        """Read the programs' reports until `until` returns true. Raises `LabError` after `limit_s`."""
-        deadline_s = time.monotonic() + limit_s
-        while True:
-            for program in programs:
-                program.look()
-            if until():
-                return
-            if time.monotonic() > deadline_s:
-                late = {program.name: program.lines[-1:] for program in programs}
-                raise LabError(
-                    f"cannot wait longer for the clients after {limit_s:g} s: they last said {late}"
-                )
-            time.sleep(0.02)
+    def stored(self, host: str) -> Path:
+        return self.store
 
     def kill_smbd(self, host: str) -> None:
         """Kill Samba on a node. As on a node without a service manager, nothing starts it again."""
@@ -134,28 +214,3 @@ class Stage:
             self._without_smbd.remove(host)
             self._samba.start(host)
         self.wait_spread()
-
-    # -- where things are -------------------------------------------------------------------------
-
-    def holders(self, asked: str) -> dict[str, str]:
-        """Return which host has which address, as one node reports it."""
-        said = self.cluster.tool(asked, "ip", "all", check=False).stdout.splitlines()[1:]
-        pairs = [line.split()[:2] for line in said]
-        return {address: f"n{pnn}" for address, pnn in pairs if pnn != "-1"}
-
-    def leader(self, asked: str) -> str:
-        """Return the leader, as one node reports it."""
-        said = self.cluster.tool(asked, "leader").stdout.strip()
-        if not said.isdigit():
-            raise LabError(f"cannot tell who leads: '{asked}' says '{said}'")
-        return f"n{said}"
-
-    def wait_spread(self) -> None:
-        """Wait until all nodes are healthy, each has an address, and all report the same about that."""
-
-        def is_spread() -> bool:
-            views = [self.holders(host) for host in self.hosts]
-            return all(view == views[0] and len(set(view.values())) == NODES for view in views)
-
-        self.cluster.wait_healthy()
-        wait_until("each node has an address", is_spread, timeout_s=LIMIT_S, pause_s=0.2)

@@ -15,10 +15,8 @@ from ctdbpy.lab.demo.screen import Screen
 from ctdbpy.lab.demo.stage import ADDRESSES, Stage
 from ctdbpy.lab.waiting import wait_until
 
-#: No address may be without service for longer than this.
-UNSERVED_MAX_S: Final = 2.0
 _COPY_LIMIT_S: Final = 900.0
-_STEP_LIMIT_S: Final = 120.0
+_STEP_LIMIT_S: Final = 400.0
 _POWER_OFF_AT: Final = 0.5
 _WRITTEN_TO: Final = 5
 #: Where the client host has the store that it copies.
@@ -42,7 +40,7 @@ class Result:
 def play(stage: Stage, screen: Screen, mailboxes: int) -> Result:
     """Run the demo on a cluster that is up. Raises LabError if it cannot go on."""
     result = Result()
-    screen.step("Three nodes start: ctdbpyd, and Debian's Samba on top of it")
+    screen.step(f"The cluster starts, with ctdbpyd: {stage.title}")
     stage.start()
     _say_where(stage, screen)
     files = voicemail.make_tree(stage.lab.path("c0", _SOURCE), mailboxes)
@@ -60,8 +58,7 @@ def play(stage: Stage, screen: Screen, mailboxes: int) -> Result:
 
     screen.step(f"The power of {victim} comes back")
     began_s = time.monotonic()
-    stage.lab.power_on(victim)
-    stage.cluster.start(victim)
+    stage.boot(victim)
     stage.wait_spread()
     screen.say(f"{victim} is healthy, and has an address again")
     result.add(
@@ -72,8 +69,8 @@ def play(stage: Stage, screen: Screen, mailboxes: int) -> Result:
 
 
 def _say_where(stage: Stage, screen: Screen) -> None:
-    leader = stage.leader(stage.lab.nodes[0])
-    screen.say(f"all nodes are healthy, {leader} leads (a majority has chosen it; there is no lock file)")
+    leader = stage.cluster.leader(stage.lab.nodes[0])
+    screen.say(f"all nodes are healthy, {leader} leads ({stage.quorum})")
     holders = stage.holders(stage.lab.nodes[0])
     screen.say(", ".join(f"{address} is on {host}" for address, host in sorted(holders.items())))
 
@@ -147,8 +144,11 @@ def _copy_through_a_power_cut(
 
     copy_s = copier.longest_us / 1e6
     others_s = max(writer.longest_us for writer in writers) / 1e6
-    result.add("the copy had to wait, while its node lost power", f"{copy_s:.2f} s", copy_s <= UNSERVED_MAX_S)
-    result.add("clients of the other nodes had to wait", f"{others_s:.2f} s", others_s <= UNSERVED_MAX_S)
+    for what, wait_s in (
+        ("the copy had to wait, while its node lost power", copy_s),
+        ("clients of the other nodes had to wait", others_s),
+    ):
+        result.add(what, f"{wait_s:.2f} s", None if stage.wait_max_s is None else wait_s <= stage.wait_max_s)
     messages = [
         voicemail.Message(*line["message"])
         for writer in writers
@@ -156,7 +156,7 @@ def _copy_through_a_power_cut(
         if "message" in line
     ]
     collisions = sum(writer.lines[-2].get("taken", 0) for writer in writers if len(writer.lines) > 1)
-    wrong = voicemail.check_messages(stage.store, messages)
+    wrong = voicemail.check_messages(stage.stored(taker), messages)
     for line in wrong[:10]:
         screen.say(line)
     screen.say(
@@ -182,7 +182,7 @@ def _verify(stage: Stage, screen: Screen, result: Result, mailboxes: int, files:
         return reader.is_done
 
     stage.attend([reader], watch, limit_s=_COPY_LIMIT_S)
-    wrong = [*reader.lines[-1]["wrong"], *voicemail.check_tree(stage.store, mailboxes)]
+    wrong = [*reader.lines[-1]["wrong"], *voicemail.check_tree(stage.stored(taker), mailboxes)]
     for line in wrong[:10]:
         screen.say(line)
     screen.say(f"{files:,} files compared twice")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What the demo does to a working cluster: faults, and everyday actions of an administrator.
 
-Each one begins on one host and is ended there after some seconds. `Stage.serve_again` repairs what faults
-leave.
+Each one begins on one host and is ended there after some seconds. `LocalStage.serve_again` repairs what
+faults leave.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.demo import clock
-from ctdbpy.lab.demo.stage import LIMIT_S, NODES, Stage
+from ctdbpy.lab.demo.stage import LIMIT_S, NODES, LocalStage
 
 #: An address that exists only between two reloads.
 _EXTRA: Final = "10.78.0.210"
@@ -27,27 +27,27 @@ add rule inet reload input udp dport 4379 drop
 """
 
 
-def _nothing(_stage: Stage, _host: str) -> None:
-    """Do nothing: the fault ends by itself, or `Stage.serve_again` repairs it."""
+def _nothing(_stage: LocalStage, _host: str) -> None:
+    """Do nothing: the fault ends by itself, or `LocalStage.serve_again` repairs it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
     """Something that happens to a host. `hits` is False if not even the host's own clients may notice."""
 
-    begin: Callable[[Stage, str], None]
-    end: Callable[[Stage, str], None] = _nothing
+    begin: Callable[[LocalStage, str], None]
+    end: Callable[[LocalStage, str], None] = _nothing
     hits: bool = True
 
 
-def _command(stage: Stage, host: str, *words: str) -> None:
+def _command(stage: LocalStage, host: str, *words: str) -> None:
     stage.lab.run(host, ["ctdbctl", *words], timeout_s=_DEED_LIMIT_S)
 
 
 # -- nodes and addresses come and go -------------------------------------------------------------------
 
 
-def _add_node(stage: Stage, host: str) -> None:
+def _add_node(stage: LocalStage, host: str) -> None:
     """Let the spare machine join: add it to all nodes files, start it, and have the others read the file."""
     spare = stage.lab.nodes[NODES]
     address = stage.lab.address(spare, "private")
@@ -60,7 +60,7 @@ def _add_node(stage: Stage, host: str) -> None:
     stage.cluster.wait_healthy(stage.lab.nodes)
 
 
-def _remove_node(stage: Stage, host: str) -> None:
+def _remove_node(stage: LocalStage, host: str) -> None:
     spare = stage.lab.nodes[NODES]
     stage.cluster.stop(spare)
     for each in stage.lab.nodes:
@@ -70,7 +70,7 @@ def _remove_node(stage: Stage, host: str) -> None:
     _command(stage, host, "node", "reload", "--yes")
 
 
-def _add_address(stage: Stage, host: str) -> None:
+def _add_address(stage: LocalStage, host: str) -> None:
     for each in stage.hosts:
         with stage.lab.path(each, "/etc/ctdb/public_addresses").open("a", encoding="ascii") as file:
             file.write(f"{_EXTRA}/24 pub0\n")
@@ -79,7 +79,7 @@ def _add_address(stage: Stage, host: str) -> None:
         raise LabError(f"cannot find '{_EXTRA}' on any node after 'ctdbctl ip reload'")
 
 
-def _remove_address(stage: Stage, host: str) -> None:
+def _remove_address(stage: LocalStage, host: str) -> None:
     for each in stage.hosts:
         path = stage.lab.path(each, "/etc/ctdb/public_addresses")
         lines = path.read_text(encoding="ascii").splitlines(keepends=True)
@@ -90,28 +90,28 @@ def _remove_address(stage: Stage, host: str) -> None:
 # -- one node is out of service for a while ------------------------------------------------------------
 
 
-def _drain(stage: Stage, host: str) -> None:
+def _drain(stage: LocalStage, host: str) -> None:
     _command(stage, host, "node", "drain", "--yes", "--clients-limit", "5", "--force")
 
 
-def _resume(stage: Stage, host: str) -> None:
+def _resume(stage: LocalStage, host: str) -> None:
     _command(stage, host, "node", "resume")
 
 
-def _fill_disk(stage: Stage, host: str) -> None:
+def _fill_disk(stage: LocalStage, host: str) -> None:
     fill = "head -c 1G /dev/zero >/var/lib/ctdb/filler; test -s /var/lib/ctdb/filler"
     stage.lab.run(host, ["sh", "-c", fill], timeout_s=_DEED_LIMIT_S)
 
 
-def _empty_disk(stage: Stage, host: str) -> None:
+def _empty_disk(stage: LocalStage, host: str) -> None:
     stage.lab.run(host, ["rm", "/var/lib/ctdb/filler"], timeout_s=LIMIT_S)
 
 
-def _close_ports(stage: Stage, host: str) -> None:
+def _close_ports(stage: LocalStage, host: str) -> None:
     stage.lab.run(host, ["nft", "-f", "-"], timeout_s=LIMIT_S, input=_FIREWALL)
 
 
-def _open_ports(stage: Stage, host: str) -> None:
+def _open_ports(stage: LocalStage, host: str) -> None:
     stage.lab.run(host, ["nft", "delete", "table", "inet", "reload"], timeout_s=LIMIT_S)
 
 

@@ -1,0 +1,180 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A NAS in a lab, set up as an administrator would: default settings, the packages' own event scripts."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import TracebackType
+from typing import Final, Self
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab.lab import Lab
+from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
+from ctdbpy.lab.stack import domain, images
+from ctdbpy.lab.stack.domain import Domain
+from ctdbpy.lab.stack.spec import StackSpec
+from ctdbpy.lab.stack.storage import FILE_SYSTEMS
+from ctdbpy.lab.waiting import wait_until
+
+#: The cluster's name in the domain and in DNS.
+NAME: Final = "nas"
+#: Public addresses are 10.78.0.200 to .254.
+_NODES_MAX: Final = 55
+_SETTLE_TIMEOUT_S: Final = 180.0
+_COPY_TIMEOUT_S: Final = 600.0
+
+
+class Stack:
+    """Nodes with a public address each, which serve one share to one user. The cluster lock is a file.
+
+    Making the object downloads and builds what is missing (`images.prepare`). As a context manager, the NAS
+    serves inside the block. `flavour`, `tunables` and `fencing` are those of `Cluster`. With ctdbpyd the
+    links between nodes use TLS, as after `ctdbctl cluster init`.
+    """
+
+    def __init__(
+        self,
+        spec: StackSpec,
+        flavour: str,
+        *,
+        name: str | None = None,
+        clients: int = 1,
+        stays_up: bool = False,
+        share: str = "share",
+        tunables: Mapping[str, int] | None = None,
+        fencing: bool = False,
+    ) -> None:
+        if not 1 <= spec.nodes <= _NODES_MAX:
+            raise LabError(f"cannot build a stack of {spec.nodes} nodes: give 1 to {_NODES_MAX}")
+        kind = FILE_SYSTEMS[spec.fs]
+        image = images.prepare(
+            spec.samba, flavour, [*kind.packages, *(domain.PACKAGES if spec.domain else ())]
+        )
+        servers = [*kind.servers, *([domain.CONTROLLER] if spec.domain else ())]
+        self.spec = spec
+        self.share = share
+        self.addresses = [f"10.78.0.{200 + number}" for number in range(spec.nodes)]
+        self.lab = Lab(
+            name,
+            spec.nodes,
+            clients,
+            stays_up=stays_up,
+            servers=servers,
+            image=str(image),
+            cluster=kind.cluster,
+        )
+        self.storage = kind(self.lab)
+        self.cluster = Cluster(
+            self.lab,
+            flavour,
+            events=True,
+            public_addresses=[f"{address}/24" for address in self.addresses],
+            tunables=tunables,
+            fencing=fencing,
+            priority=True,
+            secure=flavour == "ctdbpy",
+        )
+        self.samba = Samba(self.lab)
+        self._domain = Domain(self.lab) if spec.domain else None
+
+    @property
+    def user(self) -> str:
+        """The name with which clients log in. The password is `services.PASSWORD`."""
+        return f"{domain.WORKGROUP}\\{USER}" if self._domain else USER
+
+    @property
+    def versions(self) -> dict[str, str]:
+        """The versions of Samba and of the file system, by package."""
+        packages = ("samba", *self.storage.packages[:1])
+        return {package: images.version(Path(self.lab.layout.image), package) for package in packages}
+
+    def __enter__(self) -> Self:
+        self.lab.up()
+        try:
+            self.start()
+        except BaseException as error:
+            self.lab.__exit__(type(error), error, error.__traceback__)
+            raise
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.lab.__exit__(kind, error, trace)
+
+    def start(self) -> None:
+        """Set the NAS up in a lab that is up, and wait until it serves. Raises `LabError`."""
+        first = self.lab.nodes[0]
+        with ThreadPoolExecutor(1) as pool:
+            provisioned = pool.submit(self._domain.create, USER, PASSWORD) if self._domain else None
+            self.storage.create()
+            self._on_all_nodes(self.storage.mount)
+            self.lab.shell(first, f"mkdir -m 750 /cluster/{self.share}")
+            self.cluster.configure()
+            self._write_smb_conf()
+            self._on_all_nodes(self.cluster.start)
+            self.cluster.wait_healthy()
+        if self._domain and provisioned:
+            provisioned.result()
+            self._domain.join(first, NAME, self.addresses)
+            self._on_all_nodes(lambda host: self.cluster.enable_script(host, "49.winbind"))
+        else:
+            self.samba.add_user(USER, PASSWORD)
+        self._on_all_nodes(lambda host: self.cluster.enable_script(host, "50.samba"))
+        self.lab.wait_for(first, f"chown {shlex.quote(self.user)} /cluster/{self.share}")
+        self.wait_serving()
+
+    def boot(self, host: str) -> None:
+        """Give a node its power back, and start what its units would start."""
+        self.lab.power_on(host)
+        self.storage.mount(host)
+        self.cluster.start(host)
+
+    def copy_out(self, host: str, pattern: str = "*") -> Path:
+        """Return a directory with copies of the matching files in the share, as a node reads them."""
+        copy = self.lab.shell(host, "mktemp -d").strip()
+        self.lab.shell(host, f"cp -R /cluster/{self.share}/{pattern} {copy}", timeout_s=_COPY_TIMEOUT_S)
+        return self.lab.path(host, copy)
+
+    def holders(self) -> dict[str, list[str]]:
+        """Return the public addresses that the kernel of each node has. All nodes have to be running."""
+        found = {}
+        for host in self.lab.nodes:
+            words = self.lab.shell(host, "ip -brief -4 address show dev pub0").split()
+            found[host] = [address for address in self.addresses if f"{address}/24" in words]
+        return found
+
+    def is_spread(self) -> bool:
+        """Return whether each node has one public address, and no two have the same."""
+        return sorted(self.holders().values()) == [[address] for address in self.addresses]
+
+    def wait_serving(self) -> None:
+        """Wait until all nodes are healthy, and each has one address at which the user can open the share."""
+        self.cluster.wait_healthy()
+        wait_until("each node has one address", self.is_spread, timeout_s=_SETTLE_TIMEOUT_S, pause_s=0.5)
+        for address in self.addresses:
+            login = ["smbclient", f"//{address}/{self.share}", "-U", f"{self.user}%{PASSWORD}", "-c", "ls"]
+            self.lab.wait_for(self.lab.nodes[0], shlex.join(login))
+
+    def _write_smb_conf(self) -> None:
+        options = {
+            "clustering": "yes",
+            "netbios name": NAME,
+            # Device numbers differ between nodes, but Samba's locks need one id for each file.
+            "vfs objects": "fileid",
+            "fileid:algorithm": "fsname",
+            **(domain.MEMBER_OPTIONS if self._domain else {}),
+        }
+        lines = "".join(f"\t{name} = {value}\n" for name, value in options.items())
+        text = f"[global]\n{lines}[{self.share}]\n\tpath = /cluster/{self.share}\n\tread only = no\n"
+        for host in self.lab.nodes:
+            self.lab.path(host, "/etc/samba/smb.conf").write_text(text, encoding="ascii")
+        for host in self.lab.clients:
+            self.lab.path(host, "/etc/samba/smb.conf").write_text("[global]\n", encoding="ascii")
+
+    def _on_all_nodes(self, action: Callable[[str], None]) -> None:
+        with ThreadPoolExecutor(len(self.lab.nodes)) as pool:
+            list(pool.map(action, self.lab.nodes))
