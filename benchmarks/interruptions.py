@@ -13,8 +13,8 @@ from dataclasses import asdict, dataclass
 from datetime import datetime
 from pathlib import Path
 
-from benchmarks.clients import LIMIT_S, Served
 from benchmarks.report import machine
+from benchmarks.served import LIMIT_S, Served
 from ctdbpy.errors import LabError
 
 SETTLED_NS = 1_000_000_000
@@ -155,7 +155,7 @@ def strike(served: Served, name: str, number: int) -> Run:
     served.wait_spread()
     phase_ns = int(number * GOLDEN % 1 * fault.phase_s * 1e9)
     served.wait_writing(time.monotonic_ns(), for_ns=SETTLED_NS + phase_ns)
-    led = served.leader()
+    led = served.cluster.leader("n0")
     others = [host for host in served.lab.nodes if host != led]
     victim = led if number % 2 == 0 else others[number // 2 % len(others)]
     held = served.where("n0")

@@ -83,6 +83,10 @@ class Pipe:
         *lines, self._rest = (self._rest + data).split(b"\n")
         return [line.decode() for line in lines]
 
+    def finish(self) -> None:
+        """End the program's stdin. Its last lines can still be read."""
+        self._stdin.close()
+
     def close(self) -> None:
         """Let the program end."""
         self._stdin.close()

@@ -113,13 +113,6 @@ class Served:
         pairs = [line.split()[:2] for line in said]
         return {address: f"n{pnn}" for address, pnn in pairs if pnn != "-1"}
 
-    def leader(self) -> str:
-        """Return the leader."""
-        said = self.cluster.tool("n0", "leader").stdout.strip()
-        if not said.isdigit():
-            raise LabError(f"cannot tell who leads: node 0 says '{said}'")
-        return f"n{said}"
-
     def wait_spread(self) -> None:
         """Wait until all nodes are healthy, each has an address of its own, and all of them report that."""
         self.cluster.wait_healthy()

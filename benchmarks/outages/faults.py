@@ -1,0 +1,138 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The faults of `./dev bench clients`: how each begins and ends, and which node it hits."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Final, Literal
+
+from ctdbpy.lab import Lab
+from ctdbpy.lab.stack import Stack, StackSpec
+from ctdbpy.lab.stack.domain import CONTROLLER
+
+#: Gets the stack, and the node that is hit.
+Action = Callable[[Stack, str], object]
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A row of the table.
+
+    A fault with `seconds` ends after that time, and the measurement goes on until the cluster is whole again.
+    One without lasts for the whole measurement, so the node's return is no part of it.
+    """
+
+    name: str
+    text: str
+    hits: Literal["member", "leader", "all"]
+    begin: Action
+    end: Action
+    seconds: float | None = None
+    needs_domain: bool = False
+
+    @property
+    def key(self) -> str:
+        """The row's name on the command line."""
+        return self.name if self.seconds is None else f"{self.name}:{self.seconds:g}"
+
+    @property
+    def title(self) -> str:
+        return self.text if self.seconds is None else f"{self.text} for {self.seconds:g} s"
+
+    def fits(self, spec: StackSpec) -> bool:
+        return spec.domain or not self.needs_domain
+
+
+def _on_node(action: Callable[[Lab, str], None]) -> Action:
+    return lambda stack, node: action(stack.lab, node)
+
+
+def _on_all_nodes(action: Callable[[Lab, str], None]) -> Action:
+    def on_all(stack: Stack, _node: str) -> None:
+        for node in stack.lab.nodes:
+            action(stack.lab, node)
+
+    return on_all
+
+
+def _on_controller(action: Callable[[Lab, str], None]) -> Action:
+    return lambda stack, _node: action(stack.lab, CONTROLLER)
+
+
+def _command(*, ctdbpy: str, debian: str) -> Action:
+    return lambda stack, node: stack.lab.shell(node, debian if stack.cluster.flavour == "debian" else ctdbpy)
+
+
+def _kill_smbd(lab: Lab, node: str) -> None:
+    # From 4.18 on, smbd's children have names such as "smbd[10.78.0.101]".
+    lab.shell(node, "pkill -KILL ^smbd")
+
+
+def _silence_private(lab: Lab, node: str) -> None:
+    lab.cut(node, "private", manner="silent")
+
+
+def _silence(lab: Lab, host: str) -> None:
+    lab.cut(host, manner="silent")
+
+
+_SILENT: Final = Fault(
+    "silent", "private network silent", "all", _on_all_nodes(_silence_private), _on_all_nodes(Lab.mend), 1
+)
+STANDARD: Final = (
+    Fault("power", "a member loses power", "member", _on_node(Lab.power_off), Stack.boot),
+    Fault("power-leader", "the leader loses power", "leader", _on_node(Lab.power_off), Stack.boot),
+    Fault("smbd", "smbd killed", "member", _on_node(_kill_smbd), lambda stack, node: stack.samba.start(node)),
+    Fault(
+        "drain",
+        "a member is drained",
+        "member",
+        _command(ctdbpy="ctdbctl node drain --yes", debian="ctdb stop"),
+        _command(ctdbpy="ctdbctl node resume", debian="ctdb continue"),
+    ),
+    _SILENT,
+    replace(_SILENT, seconds=4),
+    Fault("pause", "a member paused", "member", _on_node(Lab.freeze), _on_node(Lab.thaw), 2),
+    Fault("pause-all", "all nodes paused", "all", _on_all_nodes(Lab.freeze), _on_all_nodes(Lab.thaw), 2),
+    Fault(
+        "stall",
+        "file system stalled",
+        "all",
+        lambda stack, _node: stack.storage.stall(),
+        lambda stack, _node: stack.storage.resume(),
+        35,
+    ),
+    Fault(
+        "dc",
+        "domain controller away",
+        "all",
+        _on_controller(_silence),
+        _on_controller(Lab.mend),
+        60,
+        needs_domain=True,
+    ),
+)
+
+
+def chosen(word: str) -> list[Fault]:
+    """Return the standard rows with this name, or for "NAME:SECONDS" that fault with another length.
+
+    Raises ValueError with the reason if there is none.
+    """
+    name, colon, length = word.partition(":")
+    named = [fault for fault in STANDARD if fault.name == name]
+    if not named:
+        raise ValueError(f"there is no fault '{name}'")
+    if not colon:
+        return named
+    if named[0].seconds is None:
+        raise ValueError(f"the fault '{name}' has no length")
+    try:
+        seconds = float(length)
+    except ValueError:
+        seconds = math.nan
+    if not 0 < seconds < math.inf:
+        raise ValueError(f"'{length}' is no number of seconds")
+    return [replace(named[0], seconds=seconds)]

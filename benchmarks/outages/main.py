@@ -1,0 +1,169 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What SMB clients feel of faults: longest wait, sessions lost, errors, and acknowledged writes lost.
+
+Clients hold sessions and open files at every public address, and wait 60 s for an answer, as Windows does.
+ctdbpyd and the ctdbd of the same Samba run with default settings. The results of ctdbd are kept, and measured
+only where they are missing. A row takes a minute or two for each daemon.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shutil
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from benchmarks import report
+from benchmarks.outages import faults, table, trial
+from benchmarks.outages.faults import Fault
+from ctdbpy.errors import LabError
+from ctdbpy.lab.services import FLAVOURS
+from ctdbpy.lab.stack import Stack, StackSpec, spec
+
+STACKS: Final = {
+    "shared": StackSpec(2, "4.17"),
+    "gluster": StackSpec(3, "4.22", "gluster", domain=True),
+    "cephfs": StackSpec(3, "4.25", "cephfs"),
+}
+_RESULTS: Final = Path(__file__).resolve().parents[2] / ".dev/clients"
+_DAEMONS: Final = {"debian": "ctdbd", "ctdbpy": "ctdbpyd"}
+
+
+class Column:
+    """One daemon on one stack. Its results, and the nodes' logs, are kept in a directory of its own."""
+
+    def __init__(self, wanted: StackSpec, flavour: str, tunables: Mapping[str, int]) -> None:
+        self._spec = wanted
+        self._flavour = flavour
+        self._tunables = tunables
+        self.versions = Stack(wanted, flavour).versions
+        # With other versions or settings, a kept result does not count.
+        parts = {"nodes": wanted.nodes, "fs": wanted.fs, "domain": wanted.domain, **self.versions, **tunables}
+        name = ",".join(f"{name}={value}" for name, value in parts.items())
+        self._directory = _RESULTS / _DAEMONS[flavour] / name
+
+    def result(self, fault: Fault) -> trial.Result | None:
+        return table.load(self._directory / fault.key / "result.json")
+
+    def measure(self, rows: Sequence[Fault]) -> None:
+        """Measure these faults one after the other. A stack that does not recover from one is built again."""
+        left = list(rows)
+        while left:
+            with Stack(self._spec, self._flavour, tunables=self._tunables) as stack:
+                while left:
+                    fault = left.pop(0)
+                    node = self._measure(stack, fault)
+                    if left and not self._repair(stack, fault, node):
+                        break
+
+    def _measure(self, stack: Stack, fault: Fault) -> str:
+        kept = self._directory / fault.key
+        shutil.rmtree(kept, ignore_errors=True)
+        kept.mkdir(parents=True)
+        try:
+            result, node = trial.measure(stack, fault)
+        finally:
+            for host in stack.lab.nodes:
+                shutil.copy(stack.cluster.log(host), kept / f"{host}.log")
+        table.save(kept / "result.json", result)
+        outcomes = [outcome for outcome in (result.hit, result.bystanders) if outcome]
+        self._say(f"{fault.title}: {'; bystanders: '.join(map(table.cell, outcomes))}")
+        for error in sorted({error for outcome in outcomes for error in outcome.errors}):
+            self._say(f"    {error}")
+        return node
+
+    def _repair(self, stack: Stack, fault: Fault, node: str) -> bool:
+        try:
+            if fault.seconds is None:
+                fault.end(stack, node)
+            stack.storage.wait_healthy()
+            stack.wait_serving()
+        except LabError as error:
+            self._say(f"the stack does not recover from '{fault.key}', and is built again: {error}")
+            return False
+        return True
+
+    def _say(self, text: str) -> None:
+        print(f"{self._spec}; {_DAEMONS[self._flavour]}: {text}", file=sys.stderr, flush=True)
+
+
+def main() -> int:
+    """Measure what the command line asks for, and print the tables."""
+    parser = _parser()
+    given = parser.parse_args()
+    try:
+        rows = [fault for word in given.faults for fault in faults.chosen(word)] or faults.STANDARD
+    except ValueError as error:
+        parser.error(str(error))
+    other = spec.from_options(given, given.nodes or 3)
+    if given.nodes is not None and (other is None or given.nodes < 2):
+        parser.error("--nodes is at least 2, and goes with --samba, --fs or --domain")
+    stacks = [STACKS[name] for name in given.stack] + ([other] if other else [])
+    if os.geteuid() != 0:
+        parser.error("a lab needs root")
+    machine = report.machine()
+    try:
+        tables = [_compare(each, rows, given) for each in stacks or STACKS.values()]
+    except LabError as error:
+        print(f"clients: {error}", *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
+        return 1
+    print(machine, table.LEGEND, *tables, sep="\n\n")
+    return 0
+
+
+def _compare(wanted: StackSpec, rows: Sequence[Fault], given: argparse.Namespace) -> str:
+    rows = [fault for fault in rows if fault.fits(wanted)]
+    tunables = dict(given.tunable)
+    columns = {
+        flavour: Column(wanted, flavour, tunables if flavour == "ctdbpy" else {})
+        for flavour in ([given.only] if given.only else FLAVOURS)
+    }
+    for flavour, column in columns.items():
+        is_kept = flavour in {"none": (), "debian": ("debian",), "all": FLAVOURS}[given.keep]
+        column.measure([fault for fault in rows if not (is_kept and column.result(fault))])
+
+    def result(flavour: str, fault: Fault) -> trial.Result | None:
+        return columns[flavour].result(fault) if flavour in columns else None
+
+    facts = {**next(iter(columns.values())).versions, **tunables}
+    heading = f"{wanted} ({', '.join(f'{name} {value}' for name, value in facts.items())})"
+    results = {fault.title: (result("debian", fault), result("ctdbpy", fault)) for fault in rows}
+    return f"{heading}\n\n{table.render(results)}"
+
+
+def _tunable(text: str) -> tuple[str, int]:
+    name, _equals, value = text.partition("=")
+    if not (name.isalnum() and value.isdecimal()):
+        raise argparse.ArgumentTypeError(f"'{text}' is not NAME=NUMBER")
+    return name, int(value)
+
+
+def _parser() -> argparse.ArgumentParser:
+    listed = [f"  {fault.key:<14}{fault.title}" for fault in faults.STANDARD]
+    standard = [f"  {name:<14}{each}" for name, each in STACKS.items()]
+    parser = argparse.ArgumentParser(
+        prog="./dev bench clients",
+        description=__doc__,
+        epilog="\n".join(["faults:", *listed, "", "standard stacks:", *standard]),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("faults", nargs="*", metavar="FAULT[:SECONDS]", help="the rows (default: all)")
+    parser.add_argument(
+        "--stack", action="append", default=[], choices=STACKS, help="a standard stack (default: all three)"
+    )
+    parser.add_argument("--nodes", type=int, metavar="N", help="of a stack that is not standard (default: 3)")
+    parser.add_argument("--only", choices=FLAVOURS, help="only this daemon")
+    parser.add_argument(
+        "--keep",
+        choices=("none", "debian", "all"),
+        default="debian",
+        help="whose earlier results are not measured again (default: %(default)s); all continues a run",
+    )
+    parser.add_argument(
+        "--tunable", action="append", default=[], type=_tunable, metavar="NAME=N", help="for ctdbpyd"
+    )
+    spec.add_options(parser)
+    return parser

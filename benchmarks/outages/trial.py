@@ -1,0 +1,154 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""One measurement: clients write at every public address, a fault strikes, and the results are summed up."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final
+
+from benchmarks.blocks import ATTEMPT, spoilt
+from benchmarks.outages.faults import Fault
+from benchmarks.outages.writer import Record
+from benchmarks.views import Pipe
+from ctdbpy.errors import LabError
+from ctdbpy.lab.services import PASSWORD
+from ctdbpy.lab.stack import Stack
+
+CLIENTS_PER_ADDRESS: Final = 2
+#: A measurement is over when no client has been disturbed for this time. Both daemons check their services
+#: every 15 s, so a late reaction falls into it.
+CALM_S: Final = 20.0
+#: A measurement ends after this time, even if clients still wait.
+GIVE_UP_S: Final = 300.0
+_WARM_UP_S: Final = 3.0
+#: A shorter wait does not count as a disturbance.
+_SLOW_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """What a group of clients felt. `errors` has one text for each record whose writing failed at first."""
+
+    wait_s: float
+    sessions_lost: int
+    errors: Sequence[str]
+    writes_lost: int
+    #: A client was still waiting when the measurement was given up.
+    still_waits: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """`hit`: the clients of the node that was hit. A fault that hits all nodes has no bystanders."""
+
+    hit: Outcome
+    bystanders: Outcome | None
+
+
+def measure(stack: Stack, fault: Fault) -> tuple[Result, str]:
+    """Run one fault on a stack that serves. Returns the result, and the node that was hit.
+
+    A fault without a length has not been ended then. Raises `LabError` if the clients cannot work before the
+    fault.
+    """
+    leader = stack.cluster.leader(stack.lab.nodes[0])
+    node = leader if fault.hits == "leader" else [each for each in stack.lab.nodes if each != leader][-1]
+    hit_addresses = stack.addresses if fault.hits == "all" else stack.holders()[node]
+    run = uuid.uuid4().hex[:8]
+    files = {
+        f"{run}-{address}-{number}": address
+        for address in stack.addresses
+        for number in range(CLIENTS_PER_ADDRESS)
+    }
+    with closing(_Clients(stack, files)) as clients:
+        if not clients.wait_calm(_WARM_UP_S):
+            raise LabError(
+                f"cannot begin with '{fault.key}': the clients cannot write: {clients.finish()[-1]}"
+            )
+        began_s = time.monotonic()
+        fault.begin(stack, node)
+        if fault.seconds is not None:
+            clients.work_for(fault.seconds)
+            fault.end(stack, node)
+        # Clients may lose their sessions once more when the addresses return to their nodes.
+        is_whole = (lambda: True) if fault.seconds is None else stack.is_spread
+        clients.wait_calm(CALM_S, is_whole)
+        records = clients.finish()
+    reader = next(each for each in stack.lab.nodes if each != node)
+    stored = {path.name: path.read_bytes() for path in stack.copy_out(reader, f"{run}-*").iterdir()}
+    hit = [record for record in records if files[record.file] in hit_addresses]
+    others = [record for record in records if files[record.file] not in hit_addresses]
+    return Result(sum_up(hit, stored, began_s), sum_up(others, stored, began_s) if others else None), node
+
+
+def sum_up(records: Sequence[Record], stored: Mapping[str, bytes], began_s: float) -> Outcome:
+    """Sum up the records of some clients. `stored` has their files; the fault began at `began_s`."""
+    felt = [record for record in records if record.ended_s > began_s]
+    lost = 0
+    for file in {record.file for record in records}:
+        acknowledged = [record for record in records if record.file == file and record.is_acknowledged]
+        attempts = b"".join(ATTEMPT.pack(record.attempt) for record in acknowledged)
+        lost += len(list(spoilt(stored.get(file, b""), attempts)))
+    return Outcome(
+        wait_s=max(record.wait_s for record in felt),
+        sessions_lost=sum(record.sessions_lost for record in felt),
+        errors=["; ".join(record.errors) for record in felt if record.errors],
+        writes_lost=lost,
+        still_waits=any(not record.is_acknowledged and record.wait_s > _SLOW_S for record in felt),
+    )
+
+
+class _Clients:
+    """The program `writer` on the client host. A thread reads its reports, so that it never waits for us."""
+
+    def __init__(self, stack: Stack, files: Mapping[str, str]) -> None:
+        wanted = [f"{file}@{address}" for file, address in files.items()]
+        argv = ["-m", "benchmarks.outages.writer", stack.share, stack.user, PASSWORD, *wanted]
+        self._pipe = Pipe(stack.lab, "c0", argv, "writer.log")
+        self._records: list[Record] = []
+        self._written_s = dict.fromkeys(files, 0.0)
+        self._disturbed_s = 0.0
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
+
+    def work_for(self, seconds: float) -> None:
+        """Let the clients work. Raises `LabError` if their program ends."""
+        self._reader.join(seconds)
+        if self._pipe.has_ended:
+            raise LabError(f"cannot go on without the clients: {self._pipe.log.read_text()[-800:]}")
+
+    def wait_calm(self, calm_s: float, is_whole: Callable[[], bool] = lambda: True) -> bool:
+        """Wait until all clients have written undisturbed for `calm_s`, while `is_whole`. False: given up."""
+        began_s = broken_s = time.monotonic()
+        while min(self._written_s.values()) < max(self._disturbed_s, broken_s) + calm_s:
+            if time.monotonic() > began_s + GIVE_UP_S:
+                return False
+            self.work_for(1.0)
+            if not is_whole():
+                broken_s = time.monotonic()
+        return True
+
+    def finish(self) -> list[Record]:
+        """End the clients, and return all their records, with the unfinished ones last."""
+        self._pipe.finish()
+        self._reader.join(GIVE_UP_S)
+        return self._records
+
+    def close(self) -> None:
+        self.finish()
+        self._pipe.close()
+
+    def _read(self) -> None:
+        while not self._pipe.has_ended:
+            for line in self._pipe.read():
+                record = Record(**json.loads(line))
+                self._records.append(record)
+                if record.wait_s > _SLOW_S or record.attempt:
+                    self._disturbed_s = record.ended_s
+                self._written_s[record.file] = record.ended_s
