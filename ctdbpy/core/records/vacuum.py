@@ -35,8 +35,6 @@ _PAUSE_S: Final = 0.005
 _EARLY_PART: Final = 0.05
 #: How often to check whether the requested records have arrived.
 _LOOK_S: Final = 0.05
-#: How often at most, in one run. A client may keep a record locked, and other databases wait.
-_LOOKS_MAX: Final = 40
 #: How long to wait while another vacuum run is under way.
 _RETRY_S: Final = 0.5
 #: How many records of a database other nodes may ask this one to fetch. They ask again for the rest.
@@ -123,11 +121,33 @@ class Vacuum:
             db_id = next(iter(self._turns))
             if database := self._state.databases.get(db_id):
                 count = self._state.tunables.vacuum_fast_path_count
-                await self.run(database, full=bool(count) and self._fast_runs.get(db_id, 0) >= count)
+                await self._run_alone(database, full=bool(count) and self._fast_runs.get(db_id, 0) >= count)
             del self._turns[db_id]
 
     async def run(self, database: Database, *, full: bool) -> Reply:
-        """Vacuum one database. full: first search the whole file for empty records that are not queued."""
+        """Vacuum one database for DB_VACUUM. Succeeds when the records that the run has asked for are here.
+
+        full: first search the whole file for empty records that are not queued.
+
+        A client of another node may keep such a record locked. Then only this answer waits, for up to
+        VacuumMaxRunTime: the run itself has ended, and others go on.
+        """
+        state = self._state
+        reply = await self._run_alone(database, full=full)
+        until_s = state.now_s + state.tunables.vacuum_max_run_time
+        while reply.is_good:
+            if state.databases.get(database.db_id) is not database:
+                return refuse(f"cannot vacuum {database.name!r}: it was detached")
+            missing = state.records.count_fetches(database.db_id)
+            if not missing:
+                break
+            if state.now_s >= until_s or not self._may_run(database):
+                return refuse(f"cannot vacuum {database.name!r}: other nodes still have {missing} records")
+            await self._runner.sleep(_LOOK_S)
+        return reply
+
+    async def _run_alone(self, database: Database, *, full: bool) -> Reply:
+        """Do one run when no other is under way. It does not wait for the records that it asks for."""
         if not database.is_volatile:
             return refuse(f"cannot vacuum {database.name!r}: it is not volatile")
         while self._running:
@@ -187,11 +207,6 @@ class Vacuum:
             for key in batch:
                 records.vacuum_fetch(database.db_id, key)
             await self._runner.sleep(_PAUSE_S)
-        # Wait for the records last, so that this delays no deletion.
-        for _ in range(_LOOKS_MAX if keys else 0):
-            if not records.count_fetches(database.db_id):
-                return
-            await self._runner.sleep(_LOOK_S)
 
     async def _scan(self, database: Database) -> None:
         """Queue every empty record that this node owns. A worker searches the file."""

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ctdbpy.core.effects import JobKind, ReplyToClient, SendControl
 from ctdbpy.core.inputs import LinkUp, ReplyArrived
 from ctdbpy.core.records.vacuum import FETCHES_MAX
@@ -13,6 +15,7 @@ from ctdbpy.wire.packets import ReplyControl
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
 from ctdbpy.wire.structures import DbVacuum
 from tests.unit.core.fakes import Harness, of_kind, several_nodes
+from tests.unit.core.test_traverses import from_node
 
 MIGRATED = int(RecordFlag.MIGRATED_WITH_DATA)
 
@@ -241,15 +244,55 @@ def test_records_are_fetched_for_the_lmaster_by_its_next_run() -> None:
     assert harness.replies(harness.advance(1), reqid)[0].status == 0
 
 
-def test_a_record_that_cannot_be_fetched_delays_no_deletion_and_no_later_run() -> None:
+def with_locked_record() -> tuple[Harness, int]:
+    """This node is to fetch a record that its dmaster does not give up."""
     harness, db_id = with_node()
-    empty(harness, db_id, b"stuck", queued=False, dmaster=1)
-    harness.ask(Control.VACUUM_FETCH, RecBuffer(db_id, (RecData.of(b"stuck", RecordHeader()),)).pack())
+    empty(harness, db_id, b"locked", queued=False, dmaster=1)
+    harness.ask(Control.VACUUM_FETCH, RecBuffer(db_id, (RecData.of(b"locked", RecordHeader()),)).pack())
+    return harness, db_id
+
+
+@pytest.mark.parametrize("is_requested", [False, True])
+def test_a_record_that_cannot_be_fetched_delays_no_deletion_and_no_later_run(is_requested: bool) -> None:
+    harness, db_id = with_locked_record()
+    other = harness.attach("other.tdb")
+    if is_requested:
+        start(harness, db_id)
     key = key_of(harness, 0)
-    empty(harness, db_id, key)
-    reqid, _effects = start(harness, db_id)
-    assert key not in harness.records.databases[db_id].records
-    assert harness.replies(harness.advance(3), reqid)[0].status == 0
+    harness.advance(0.1)
+    for _ in range(2):
+        for each in (db_id, other):
+            empty(harness, each, key)
+        harness.advance(10)
+        assert not any(key in harness.records.databases[each].records for each in (db_id, other))
+    assert harness.records.fetched == [(db_id, b"locked")]
+
+
+def test_a_requested_run_succeeds_only_when_a_locked_record_has_arrived() -> None:
+    harness, db_id = with_locked_record()
+    reqid, _ = start(harness, db_id)
+    assert not harness.replies(harness.advance(15), reqid)
+    empty(harness, db_id, b"locked", queued=False)
+    assert finish(harness, reqid).status == 0
+
+
+def test_a_requested_run_fails_if_a_record_stays_locked() -> None:
+    harness, db_id = with_locked_record()
+    harness.node.state.tunables = harness.node.state.tunables.replaced("VacuumMaxRunTime", 5)
+    reqid, _ = start(harness, db_id)
+    assert not harness.replies(harness.advance(4.9), reqid)
+    (reply,) = harness.replies(harness.advance(0.2), reqid)
+    assert reply.status == -1 and "other nodes still have 1 records" in reply.error
+
+
+@pytest.mark.parametrize("opcode", [Control.DB_FREEZE, Control.DB_DETACH])
+def test_a_freeze_or_detach_ends_the_wait_for_a_locked_record(opcode: Control) -> None:
+    harness, db_id = with_locked_record()
+    harness.node.state.tunables = harness.node.state.tunables.replaced("AllowClientDBAttach", 0)
+    reqid, _ = start(harness, db_id)
+    harness.advance(1)
+    harness.give(from_node(1, opcode, U32.pack(db_id)))
+    assert finish(harness, reqid).status == -1
 
 
 def test_the_list_of_records_to_fetch_has_a_limit() -> None:
@@ -260,8 +303,7 @@ def test_the_list_of_records_to_fetch_has_a_limit() -> None:
         harness.ask(Control.VACUUM_FETCH, buffer.pack())
         for key in keys:
             empty(harness, db_id, key, queued=False, dmaster=1)
-    start(harness, db_id)
-    harness.advance(10)
+    harness.advance(20)
     assert len(harness.records.fetched) == FETCHES_MAX
 
 
