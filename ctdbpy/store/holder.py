@@ -31,8 +31,8 @@ class Holder:
         """
         self.socket, theirs = socket.socketpair()
         me = os.getpid()
-        self._pid = os.fork()
-        if self._pid == 0:
+        self.pid = os.fork()
+        if self.pid == 0:
             try:
                 die_with_parent(me)
                 for each in (self.socket, *inherited):
@@ -62,7 +62,7 @@ class Holder:
         """Release the locks of a file. If that fails, the process is killed, which releases them, too."""
         self._send(Op.RELEASE, tdb)
         if self._answer():
-            os.kill(self._pid, signal.SIGKILL)
+            os.kill(self.pid, signal.SIGKILL)
 
     def forget(self, tdb: Tdb) -> None:
         """Close a file that is not locked."""
@@ -72,8 +72,8 @@ class Holder:
     def end(self) -> None:
         """End the process, even if it waits for a lock."""
         self.socket.close()
-        os.kill(self._pid, signal.SIGKILL)
-        os.waitpid(self._pid, 0)
+        os.kill(self.pid, signal.SIGKILL)
+        os.waitpid(self.pid, 0)
 
     def _send(self, op: Op, tdb: Tdb) -> None:
         try:

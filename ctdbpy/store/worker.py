@@ -3,8 +3,8 @@
 
 The fork server starts it; `python -m ctdbpy.store.worker FD` runs one alone. It has one end of a pair of
 stream sockets, and `jobs` describes the messages. Jobs run one after the other. Only a FREEZE that waits for
-other programs lets jobs of other databases overtake it. A STOP ends the running job after its current chunk,
-or removes a waiting one.
+other programs lets jobs of other databases overtake it. Meanwhile it reports these programs in parts of its
+answer (`wire.lock_holders`). A STOP ends the running job after its current chunk, or removes a waiting one.
 
 The worker ends when the socket closes or the daemon ends. It also ends when it loses the process that keeps
 one of its databases frozen, because other programs may then have changed that database.
@@ -17,17 +17,20 @@ import os
 import select
 import socket
 import sys
+import time
 from collections import deque
+from dataclasses import dataclass
 from typing import NoReturn
 
 from ctdbpy.errors import ProtocolError, StoreError
 from ctdbpy.store.disks import explained
 from ctdbpy.store.holder import Holder
 from ctdbpy.store.jobs import Answer, Database, Kind, Request, take_request, widen
+from ctdbpy.store.lock_holders import find_holders
 from ctdbpy.store.sessions import Session, status_of
 from ctdbpy.store.tdb import SEQNUM, Tdb
 from ctdbpy.store.waiter import from_daemon
-from ctdbpy.values import immutable
+from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
 # Bytes of requests that may wait here. More stays in the socket, so that the daemon
 # cannot send without limit.
@@ -38,7 +41,7 @@ class Stopped(Exception):
     """The job was stopped by STOP."""
 
 
-@immutable
+@dataclass(slots=True)
 class Freezing:
     """A FREEZE that waits for its locks, and later jobs for the same database."""
 
@@ -46,6 +49,8 @@ class Freezing:
     holder: Holder
     session: Session
     held: deque[Request]
+    #: When the daemon is told next which processes hold the locks.
+    report_s: float
 
 
 class Poll:
@@ -128,7 +133,7 @@ class Worker:
         while True:
             request = self._poll.next()
             if request is None:
-                self._wait([self._connection], None)
+                self._wait([self._connection], self._until_report_s())
                 continue
             freezing = self._freezing.get(request.database.path)
             if freezing is not None:
@@ -152,6 +157,19 @@ class Worker:
             self._poll.check(block=True)
         while self._poll.unknown:
             self._stop(self._poll.unknown.pop())
+        self._report()
+
+    def _until_report_s(self) -> float | None:
+        first_s = min((each.report_s for each in self._freezing.values()), default=None)
+        return None if first_s is None else max(first_s - time.monotonic(), 0.0)
+
+    def _report(self) -> None:
+        """Tell the daemon which processes hold the locks that a FREEZE has been waiting for."""
+        for freezing in self._freezing.values():
+            if time.monotonic() >= freezing.report_s:
+                holders = find_holders(freezing.session.tdb, freezing.holder.pid)
+                self._connection.sendall(Answer(freezing.job_id, 0, False, holders.pack()).pack())
+                freezing.report_s = time.monotonic() + REPORT_INTERVAL_S
 
     def _answer(self, request: Request) -> None:
         status, data = 0, b""
@@ -210,7 +228,8 @@ class Worker:
             return False
         holder = self._start_holder([session])
         holder.begin_lock(session.tdb)
-        self._freezing[path] = Freezing(request.job_id, holder, session, deque())
+        report_s = time.monotonic() + REPORT_INTERVAL_S
+        self._freezing[path] = Freezing(request.job_id, holder, session, deque(), report_s)
         self._poll.running = None
         return True
 

@@ -109,6 +109,12 @@ class WorkerProcess(Process):
             self.receive()
         return answer
 
+    def next_end(self) -> jobs.Answer:
+        """The next end of a job. A freeze that waits sends reports before it."""
+        while not (answer := self.answer()).is_last:
+            pass
+        return answer
+
     def run(self, database: jobs.Database, task: jobs.Task) -> tuple[list[bytes], jobs.Answer]:
         """Run a job. Returns the parts and the end of its answer."""
         job_id = self.send(database, task)

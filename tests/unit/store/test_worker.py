@@ -15,6 +15,7 @@ from ctdbpy.store import jobs, sessions
 from ctdbpy.store.jobs import Database, Kind, Plain
 from ctdbpy.store.lockwaits import Op
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 from ctdbpy.wire.records import EMPTY_COPY, RecBuffer, RecData, RecordHeader
 from tests.unit.store.conftest import LIMIT_S, MUTEX, PERSISTENT, WaiterProcess, WorkerProcess
 
@@ -109,12 +110,12 @@ def test_a_freeze_waits_for_clients_and_can_be_stopped(tdb: Tdb, worker: WorkerP
     freezing = worker.send(database(tdb), Plain(Kind.FREEZE))
     counting = worker.send(database(tdb), Plain(Kind.COUNT))
     worker.stop(database(tdb), counting)
-    assert worker.answer() == jobs.Answer(counting, errno.ECANCELED, True)
+    assert worker.next_end() == jobs.Answer(counting, errno.ECANCELED, True)
     worker.stop(database(tdb), freezing)
-    assert worker.answer() == jobs.Answer(freezing, errno.ECANCELED, True)
+    assert worker.next_end() == jobs.Answer(freezing, errno.ECANCELED, True)
     freezing = worker.send(database(tdb), Plain(Kind.FREEZE))
     tdb.chainunlock(b"key")
-    assert worker.answer() == jobs.Answer(freezing, 0, True, EMPTY_COPY * database(tdb).is_volatile)
+    assert worker.next_end() == jobs.Answer(freezing, 0, True, EMPTY_COPY * database(tdb).is_volatile)
     assert not tdb.chainlock_nonblock(b"key")
 
 
@@ -126,10 +127,31 @@ def test_a_freeze_that_waits_delays_only_its_own_database(
     counting = worker.send(database(tdb), Plain(Kind.COUNT))
     other = Database(persistent.path, PERSISTENT, DB_ID + 1, False)
     for kind in (Kind.FREEZE, Kind.BEGIN, Kind.WIPE, Kind.COMMIT, Kind.THAW):
-        assert worker.run(other, Plain(kind))[1].status == 0
+        job_id = worker.send(other, Plain(kind))
+        assert worker.next_end() == jobs.Answer(job_id, 0, True)
     tdb.chainunlock(b"key")
-    assert worker.answer() == jobs.Answer(freezing, 0, True, EMPTY_COPY * database(tdb).is_volatile)
-    assert worker.answer().job_id == counting
+    assert worker.next_end() == jobs.Answer(freezing, 0, True, EMPTY_COPY * database(tdb).is_volatile)
+    assert worker.next_end().job_id == counting
+
+
+def test_a_freeze_that_waits_reports_the_processes_that_hold_locks(
+    tdb: Tdb, worker: WorkerProcess, start_waiter: Callable[[Tdb], WaiterProcess]
+) -> None:
+    waiters = [start_waiter(tdb), start_waiter(tdb)]
+    for number, waiter in enumerate(waiters):
+        assert waiter.ask(Op.CHAIN, b"key %d" % number).status == 0
+    freezing = worker.send(database(tdb), Plain(Kind.FREEZE))
+    while waiters:
+        expected = {
+            LockHolder(each.child.pid, Path(f"/proc/{each.child.pid}/comm").read_text().strip())
+            for each in waiters
+        }
+        # A report may be under way while the last one is killed.
+        while set((holders := LockHolders.unpack(worker.answer().data)).processes) != expected:
+            assert expected < set(holders.processes)
+        assert holders.is_exclusive == (tdb.open_flags == MUTEX)
+        waiters.pop().kill()
+    assert worker.next_end() == jobs.Answer(freezing, 0, True, EMPTY_COPY * database(tdb).is_volatile)
 
 
 def test_a_traverse_can_be_stopped(tdb: Tdb, worker: WorkerProcess) -> None:

@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Finds the processes that hold locks in a TDB file, without taking any lock.
+
+A robust mutex has the thread id of its owner in its first word, because the kernel needs it there. For fcntl
+locks the kernel names the owner.
+
+Source: Samba's lib/tdb/common/mutex.c; Linux's Documentation/locking/robust-futex-ABI.rst.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import mmap
+import os
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.store.chains import HEADER_BYTES, mutex_bytes
+from ctdbpy.store.tdb import Tdb
+from ctdbpy.wire.lock_holders import LockHolder, LockHolders
+
+#: Most processes in one report.
+HOLDERS_MAX: Final = 64
+
+_WORD_BYTES: Final = 4
+#: The size of glibc's `pthread_mutex_t`; 0 where it is not known, so that mutexes are not read.
+_MUTEX_BYTES: Final = (
+    {"x86_64": 40, "aarch64": 48, "ppc64le": 40, "riscv64": 40, "s390x": 40}.get(os.uname().machine, 0)
+    if "CS_GNU_LIBC_VERSION" in os.confstr_names
+    else 0
+)
+_THREAD_ID_MASK: Final = 0x3FFFFFFF
+#: The flag that keeps processes from locking a chain. It follows the mutex of the whole file.
+_FLAG: Final = struct.Struct("=h")
+#: `struct flock`: type, whence, start, length, pid.
+_FLOCK: Final = struct.Struct("@hhqqi4x")
+_END: Final = 1 << 62
+_QUERIES_MAX: Final = 1000
+
+
+def find_holders(tdb: Tdb, waiter_pid: int) -> LockHolders:
+    """The processes that keep `waiter_pid` from locking the whole file."""
+    try:
+        threads, is_exclusive = _mutex_owners(tdb)
+        owners = [*threads, *_fcntl_owners(tdb.fileno())]
+    except OSError:
+        return LockHolders()
+    found = dict.fromkeys(_process_of(each) for each in owners if each != waiter_pid)
+    return LockHolders(tuple(found)[:HOLDERS_MAX], is_exclusive)
+
+
+def _mutex_owners(tdb: Tdb) -> tuple[list[int], bool]:
+    """The threads that have the mutex of the file or of a chain, and whether the file is being locked."""
+    size = mutex_bytes(tdb)
+    if not size or not _MUTEX_BYTES:
+        return [], False
+    area = memoryview(os.pread(tdb.fileno(), size, 0))[HEADER_BYTES:]
+    # After the flag and its padding comes the mutex of the list of free areas, then those of the chains.
+    first = 2 * _MUTEX_BYTES + struct.calcsize("@l")
+    end = first + tdb.hash_size * _MUTEX_BYTES
+    if not 0 <= len(area) - end < mmap.PAGESIZE:
+        return [], False
+    chains = area[first:end].cast("I")[:: _MUTEX_BYTES // _WORD_BYTES]
+    words = {area[:_WORD_BYTES].cast("I")[0], *chains}
+    threads = sorted({word & _THREAD_ID_MASK for word in words} - {0})
+    return threads, _FLAG.unpack_from(area, _MUTEX_BYTES)[0] == fcntl.F_WRLCK
+
+
+def _fcntl_owners(descriptor: int) -> Iterator[int]:
+    """The owners of locks on the table of chains and on records. The kernel names one lock for each query."""
+    # Bytes of the header are locked by every process that has the file open.
+    ranges = [(HEADER_BYTES, _END)]
+    for _ in range(_QUERIES_MAX):
+        if not ranges:
+            return
+        start, end = ranges.pop()
+        query = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, start, end - start, 0)
+        kind, _, first, length, pid = _FLOCK.unpack(fcntl.fcntl(descriptor, fcntl.F_GETLK, query))
+        if kind == fcntl.F_UNLCK:
+            continue
+        if pid > 0:
+            yield pid
+        around = ((start, first), (first + length if length else end, end))
+        ranges += [(low, high) for low, high in around if low < high]
+
+
+def _process_of(thread_id: int) -> LockHolder:
+    try:
+        lines = Path(f"/proc/{thread_id}/status").read_bytes().splitlines()
+        pid = next(int(line.split()[1]) for line in lines if line.startswith(b"Tgid:"))
+        name = Path(f"/proc/{pid}/comm").read_bytes().decode("ascii", "replace").strip()
+    except OSError:
+        return LockHolder(thread_id, "")
+    return LockHolder(pid, "".join(each if each.isascii() and each.isprintable() else "?" for each in name))
