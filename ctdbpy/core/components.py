@@ -39,7 +39,7 @@ from ctdbpy.core.membership.farewell import Farewell
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.membership.keys import Keys
 from ctdbpy.core.membership.links import Links
-from ctdbpy.core.membership.profiles import NodeProfiles
+from ctdbpy.core.membership.profiles import EARLY_COMMITS, NodeProfiles
 from ctdbpy.core.membership.reasons import SelfReports
 from ctdbpy.core.membership.refusals import Refusals
 from ctdbpy.core.membership.returns import Returns
@@ -50,10 +50,12 @@ from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.attaches import Attaches
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.freezes import Freezes
+from ctdbpy.core.records.holders import Holders
 from ctdbpy.core.records.pushes import Pushes
 from ctdbpy.core.records.reclaims import Reclaims
 from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.records.seqnums import Seqnums
+from ctdbpy.core.records.serving import Serving
 from ctdbpy.core.records.traverses import Traverses
 from ctdbpy.core.records.vacuum import Vacuum
 from ctdbpy.core.routing import Routing
@@ -98,13 +100,28 @@ class Components:
         self.bans = Bans(state, self.routing, self.self_reports)
         self.returns = Returns(state, self.runner, self.bans)
         self.links = Links(state, self.routing, self.returns)
-        self.freezes = Freezes(state, self.runner, self.jobs)
-        self.attaches = Attaches(state, self.runner)
+        self.serve_lease = ServeLease(state)
+        self.serving = Serving(state, self.runner, self.serve_lease.obstacle)
+        self.holders = Holders(state)
+        self.freezes = Freezes(state, self.runner, self.jobs, self.holders)
+        self.attaches = Attaches(state, self.serving)
         self.pushes = Pushes(state, self.runner, self.jobs)
         self.remote_commits = RemoteCommits(
-            state, self.runner, lambda database, buffer: self.remote_nodes.stored(database, buffer)
+            state,
+            self.runner,
+            self.serving,
+            lambda database, buffer: self.remote_nodes.stored(database, buffer),
         )
-        self.commits = Commits(state, self.runner, self.routing, self.jobs, self.pushes, self.remote_commits)
+        self.commits = Commits(
+            state,
+            self.runner,
+            self.routing,
+            self.jobs,
+            self.pushes,
+            self.remote_commits,
+            self.serving,
+            lambda pnn: self.profiles.has_feature(pnn, EARLY_COMMITS),
+        )
         self.reclaims = Reclaims(state, self.runner, self.jobs)
         self.seqnums = Seqnums(state, self.routing)
         self.traverses = Traverses(state, self.routing, self.jobs)
@@ -122,7 +139,6 @@ class Components:
             self.placement_reasons.planned,
             self.homes.read,
         )
-        self.serve_lease = ServeLease(state)
         self.decisions = Decisions(state)
         self.statistics_collector = StatisticsCollector(state)
         self.cluster_lock = ClusterLock(
@@ -242,7 +258,7 @@ class Components:
         if self._has_sites:
             # The leader may just have ended the leases of a remote node.
             self.serve_lease.settle()
-        self.attaches.settle()
+        self.serving.settle()
         self.commits.settle()
         self.health.settle()
         self.address_repair.settle()

@@ -55,6 +55,8 @@ class Host(Protocol):
 
     def hold_job(self, job_id: int, *, held: bool) -> None: ...
 
+    def kill_process(self, pid: int) -> None: ...
+
     def set_health(self, name: str, reason: str) -> None: ...
 
     def read_file(
@@ -133,6 +135,8 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             host.stop_job(job_id)
         case effects.HoldJob(job_id, held):
             host.hold_job(job_id, held=held)
+        case effects.KillProcess(pid):
+            host.kill_process(pid)
         case effects.SetHealth(name, reason):
             host.set_health(name, reason)
         case effects.ReadNodes() | effects.ReadPublicAddresses() | effects.ReadHomeNodes():

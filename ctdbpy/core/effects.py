@@ -114,6 +114,13 @@ class DropClient:
 
 
 @immutable
+class KillProcess:
+    """Send SIGKILL to a local process."""
+
+    pid: int
+
+
+@immutable
 class Connect:
     """Connect to this node, and connect again whenever the link breaks."""
 
@@ -553,6 +560,7 @@ Effect = (
     | Listen
     | Unlisten
     | DropClient
+    | KillProcess
     | Connect
     | Disconnect
     | StartJob

@@ -34,6 +34,7 @@ from ctdbpy.wire.constants import (
     flag_names,
 )
 from ctdbpy.wire.link_security import LinkStates
+from ctdbpy.wire.lock_holders import LockHolders
 from ctdbpy.wire.profiles import Profile
 from ctdbpy.wire.structures import Connection, Timeval
 from ctdbpy.wire.tunables import Tunables
@@ -150,6 +151,7 @@ class Client:
     connections: list[Connection] = field(default_factory=list)
     #: By database: how many persistent updates of the old kind this client has open.
     updates: dict[int, int] = field(default_factory=dict)
+    is_killed: bool = False
 
 
 class Freeze(Enum):
@@ -173,6 +175,8 @@ class Database:
     freeze: Freeze = Freeze.THAWED
     #: The worker session that keeps it frozen, 0 if there is none.
     session: int = 0
+    #: The processes that its freeze waits for, once that has taken a while.
+    holders: LockHolders | None = None
     #: How often it has been thawed.
     thaws: int = 0
     #: Id of the open transaction. Only a frozen database can have one.

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import os
+import signal
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from functools import partial
@@ -81,6 +83,15 @@ class NodeHost:
     def set_log_level(self, level: int) -> None:
         """Set the log level. Clients may send any number; the nearest level is used."""
         self.write_log_level(min(max(level, LogLevel.ERROR), LogLevel.DEBUG))
+
+    def kill_process(self, pid: int) -> None:
+        """Kill a local process. The kernel releases its locks."""
+        try:
+            os.kill(pid, signal.SIGKILL)
+        except ProcessLookupError:
+            pass
+        except PermissionError as error:
+            log.error("cannot kill process %d: %s; end it by hand", pid, error.strerror)
 
     # -- other nodes --------------------------------------------------------------------------
 

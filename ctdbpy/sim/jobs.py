@@ -28,6 +28,7 @@ from ctdbpy.store.jobs import (
 )
 from ctdbpy.store.sessions import Session
 from ctdbpy.wire.constants import DbFlag
+from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S, LockHolder, LockHolders
 
 if TYPE_CHECKING:
     from ctdbpy.sim.node import SimNode
@@ -63,6 +64,10 @@ class MemoryWorkers:
         self._hung: list[StartJob] = []
         #: By job: the answers that are kept back.
         self._held: dict[int, list[Callable[[], None]]] = {}
+        #: By pid: the database in which that program holds a chain lock, and what kills the program.
+        self._chain_locks: dict[int, tuple[int, Callable[[], None]]] = {}
+        #: By database: the freeze that waits for such programs.
+        self._freezing: dict[int, StartJob] = {}
         #: Called with a database and its content, just before a recovery replaces that content.
         self.on_commit: Callable[[int, Mapping[bytes, bytes]], None] = lambda _db_id, _before: None
 
@@ -86,6 +91,36 @@ class MemoryWorkers:
         hung, self._hung = self._hung, []
         for job in hung:
             self._run(job)
+
+    # -- chain locks of programs ----------------------------------------------------------------
+
+    def lock_chain(self, db_id: int, pid: int, kill: Callable[[], None]) -> None:
+        """A program locks a record, so that the database cannot be frozen."""
+        assert not self.is_locked(db_id)
+        self._chain_locks[pid] = (db_id, kill)
+
+    def unlock_chain(self, pid: int) -> None:
+        """A program releases its lock, if it has one. A freeze that waited for it goes on."""
+        if (lock := self._chain_locks.pop(pid, None)) is None:
+            return
+        if (job := self._freezing.get(lock[0])) is not None and not self._holders(job.db_id):
+            self.start(job, self._node.world.now_s)
+
+    def kill(self, pid: int) -> None:
+        """Kill a program, unless it has released its lock."""
+        if pid in self._chain_locks:
+            self._chain_locks[pid][1]()
+
+    def _holders(self, db_id: int) -> tuple[LockHolder, ...]:
+        return tuple(LockHolder(pid, "smbd") for pid, lock in self._chain_locks.items() if lock[0] == db_id)
+
+    def _report_later(self, job: StartJob) -> None:
+        def report() -> None:
+            if self._freezing.get(job.db_id) is job:
+                self._say(job, False, 0, LockHolders(self._holders(job.db_id), True).pack(), "")
+                self._report_later(job)
+
+        self._node.host_later(REPORT_INTERVAL_S, report)
 
     # -- jobs -----------------------------------------------------------------------------------
 
@@ -120,13 +155,19 @@ class MemoryWorkers:
         return dict(self._records.tdb(db_id).traverse()) if before is None else before
 
     def is_locked(self, db_id: int) -> bool:
-        """True if a worker has locked the whole database. Programs that want a record then hang in libtdb."""
+        """True if a worker locks the whole database, or waits to. Programs that want a record then hang."""
         session = self._sessions.get(db_id)
-        return session is not None and session.is_frozen
+        return db_id in self._freezing or (session is not None and session.is_frozen)
 
     def _run(self, job: StartJob) -> None:
         if job.job_id in self._stopped:
             return
+        if job.kind is JobKind.FREEZE:
+            if self._holders(job.db_id):
+                self._freezing[job.db_id] = job
+                self._report_later(job)
+                return
+            self._freezing.pop(job.db_id, None)
         if self._hangs and job.kind is not JobKind.FREEZE:
             # A freeze only takes locks, which needs no disk.
             self._hung.append(job)

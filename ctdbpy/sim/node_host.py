@@ -40,6 +40,10 @@ class SimNodeHost:
     def set_log_level(self, level: int) -> None:
         """The trace has one level."""
 
+    def kill_process(self, pid: int) -> None:
+        """Kill a program that holds a record."""
+        self._node.host_later(0.0, lambda: self._node.workers.kill(pid))
+
     # -- other nodes --------------------------------------------------------------------------
 
     def connect(self, pnn: int, _address: str) -> None:

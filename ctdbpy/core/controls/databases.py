@@ -43,20 +43,20 @@ async def _attach(components: Components, request: Request, name: str) -> Reply:
     opcode = Control(request.control.opcode)
     if not state.tunables.allow_client_db_attach:
         return refuse(f"cannot attach {name!r}: AllowClientDBAttach is 0")
-    if request.client is not None:
-        if state.is_inactive:
-            return refuse(f"cannot attach {name!r}: this node is inactive")
-        if request.control.flags & ControlFlag.ATTACH_RECOVERY:
-            if not state.is_recovering:
-                return refuse(f"cannot attach {name!r} for a recovery: none is active")
-        elif not await components.attaches.wait_until_open():
-            return refuse(f"cannot attach {name!r}: recovery took longer than DeferredAttachTO")
     if problem := why_not_file(name):
         return refuse(f"cannot attach {name!r}: {problem}")
     if not name.isprintable() and not request.control.flags & ControlFlag.ATTACH_RECOVERY:
         # A recovery attaches every database that some node has, also one with a name that only other releases
         # accept. It must not fail because of that.
         return refuse(f"cannot attach {name!r}: it is not UTF-8, or has characters that cannot be printed")
+    if request.client is not None:
+        if state.is_inactive:
+            return refuse(f"cannot attach {name!r}: this node is inactive")
+        if request.control.flags & ControlFlag.ATTACH_RECOVERY:
+            if not state.is_recovering:
+                return refuse(f"cannot attach {name!r} for a recovery: none is active")
+        elif not await components.attaches.admit(name, _ATTACHES[opcode]):
+            return refuse(f"cannot attach {name!r}: recovery took longer than DeferredAttachTO")
     before = len(state.databases)
     database = components.attaches.attach(name, _ATTACHES[opcode])
     if request.client is not None and database.unhealthy and not state.tunables.allow_unhealthy_db_read:
@@ -185,12 +185,12 @@ def _commit_here(components: Components, request: Request, data: bytes) -> Reply
     return components.commits.commit_for(request.pnn, database, data)
 
 
-def _update(components: Components, _request: Request, data: bytes) -> Reply | Coroutine[Any, Any, Reply]:
+def _update(components: Components, request: Request, data: bytes) -> Reply | Coroutine[Any, Any, Reply]:
     db_id, count = _head(data)
     database = components.state.databases.get(db_id)
     if database is None:
         return no_database(db_id)
-    return components.commits.update(database, data, counts=count)
+    return components.commits.update(database, data, request.control.generation, counts=count)
 
 
 def _head(data: bytes) -> tuple[int, int]:

@@ -55,6 +55,8 @@ def _freeze_all(components: Components, _request: Request, _value: None) -> _Ans
 
 async def _freeze(components: Components, request: Request, database: Database) -> Reply:
     freezes = components.freezes
+    if request.client is None and not request.control.client_id:
+        components.holders.freeze_requested(request.control.generation)
     reply = await freezes.in_turn(database, lambda: freezes.freeze(database))
     asker = (
         None if request.control.client_id or request.client else components.state.profiles.get(request.pnn)
@@ -89,7 +91,9 @@ async def _thaw_if_due(components: Components, database: Database, generation: i
     elif obstacle:
         reason = f"this node must not serve: {obstacle}"
     else:
-        return await components.freezes.thaw(database)
+        reply = await components.freezes.thaw(database)
+        components.serving.thawed(generation)
+        return reply
     return refuse(f"cannot thaw {database.name!r}: {reason}")
 
 

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 from ctdbpy.core.effects import Unlisten
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.requests import Reply
+from ctdbpy.core.requests import Reply, refuse
 from ctdbpy.core.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, Routing
 from ctdbpy.core.state import State
 from ctdbpy.errors import NO_SPACE, READ_ONLY, ProtocolError
@@ -46,6 +46,10 @@ class Failed(Exception):
         self.nodes = {pnn}
         #: The disk of that node takes no more data.
         self.is_disk = any(words in text.lower() for words in (NO_SPACE, READ_ONLY))
+
+
+class Overtaken(Failed):
+    """Another recovery is needed, so this one is given up. No node is to blame for that."""
 
 
 class ControlRound:
@@ -141,7 +145,11 @@ class ControlRound:
         return min(self.timeout_s, self._limits.get(pnn, self.timeout_s))
 
     def _call(self, pnn: int, opcode: Control, data: bytes, flags: int = 0) -> Promise[Reply]:
-        return self._routing.call(pnn, opcode, data, flags=flags, timeout_s=self.limit_s(pnn))
+        answer = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=self.limit_s(pnn))
+        if pnn == self.state.pnn and opcode is Control.DB_FREEZE:
+            # Controls for this node have no timeout, but a freeze waits for other programs.
+            self.runner.limit(answer, self.timeout_s, refuse(TIMED_OUT))
+        return answer
 
 
 def decode_reply(codec: Codec[N], reply: Reply, what: str, pnn: int) -> N:

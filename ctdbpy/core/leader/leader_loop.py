@@ -74,8 +74,8 @@ class LeaderLoop:
         self._recovering = False
         #: Done when the recovery under way has ended.
         self._end: Promise[None] = Promise()
-        #: This node's last request for a recovery: to which leader, and why.
-        self._told: tuple[int, str] = (NOBODY, "")
+        #: This node's last request for a recovery: to which leader, why, and in which generation.
+        self._told: tuple[int, str, int] = (NOBODY, "", INVALID_GENERATION)
         self._reachability = reachability
         self._fencing = fencing
         self._lock = cluster_lock
@@ -138,7 +138,7 @@ class LeaderLoop:
     def _tell_leader(self) -> None:
         """Tell the leader if this node wants a recovery, so that it need not wait for its next look."""
         state = self._state
-        wanted = (state.leader, state.recovery_wanted)
+        wanted = (state.leader, state.recovery_wanted, state.generation)
         if wanted == self._told:
             return
         self._told = wanted
@@ -149,6 +149,7 @@ class LeaderLoop:
     def wanted_elsewhere(self, pnn: int) -> None:
         """A node asks for a recovery. Look at once: its recovery mode is then a reason to recover."""
         self._remote.asks_for_recovery(pnn)
+        self._recovery.wanted_by(pnn)
         if self._state.is_leader and not self._recovering:
             self._seen = None
         self._state.log(LogLevel.INFO, f"node {pnn} asks for a recovery")

@@ -7,12 +7,14 @@ Source: docs/reference 7.10.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
+from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.agreeing import Agreeing
-from ctdbpy.core.leader.control_round import Failed
+from ctdbpy.core.leader.control_round import Failed, Overtaken
 from ctdbpy.core.leader.fitness import Fitness
 from ctdbpy.core.leader.generations import following, latest
 from ctdbpy.core.leader.left_copies import LEFT_STEP_S, that_count
@@ -32,6 +34,9 @@ from ctdbpy.wire.constants import BROADCAST_CONNECTED, INVALID_GENERATION, DbFla
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RECONFIGURE
 from ctdbpy.wire.structures import DbGenerations, DbIdMap, VnnMap
+
+#: While databases are rebuilt, the leader checks this often whether the recovery can still succeed.
+CHECK_INTERVAL_S: Final = 0.1
 
 
 class Recovery:
@@ -60,6 +65,12 @@ class Recovery:
         self._agreeing = agreeing
         self.fitness = fitness
         self.remote = remote
+        #: Nodes that have asked for another recovery since this one sent its map.
+        self._wanting: set[int] = set()
+
+    def wanted_by(self, pnn: int) -> None:
+        """A node asks for a recovery. It will refuse the end of the one under way."""
+        self._wanting.add(pnn)
 
     async def run(self, reason: str, lmasters: tuple[int, ...], seen: tuple[int, ...]) -> bool:
         """Recover the cluster. Returns False if a step failed; the nodes then stay in recovery mode.
@@ -110,6 +121,8 @@ class Recovery:
             await self._agreeing.adopt(rebuild)
             vnnmap = VnnMap(generation, lmasters)
             announce(state, vnnmap, nodes)
+            # A node that still wants another recovery says so again when it has the new map.
+            self._wanting.clear()
             await rebuild.all(nodes, Control.SETVNNMAP, vnnmap.pack())
             if lost := self._fencing.lost(state.membership.may_serve):
                 # A stopped or banned node was lost before it reported that its databases are frozen.
@@ -127,7 +140,8 @@ class Recovery:
                 self.remote.discard(failure.pnn)
                 return False
             self.fitness.failed(failure)
-            if failure.pnn is not None and (failure.is_late or not is_over):
+            is_refusal = isinstance(failure, Overtaken) or (is_over and not failure.is_late)
+            if failure.pnn is not None and not is_refusal:
                 self._find_fault(failure.pnn, failure)
             return False
         self.remote.recovered(rebuild.current)
@@ -212,11 +226,55 @@ class Recovery:
             return
         wanted = _union(await rebuild.all(nodes, Control.GET_DBMAP))
         began_s = state.now_s
-        counts = await self._runner.gather("rebuild", [rebuild.run(each) for each in wanted])
+        counts = await self._rebuild_all(rebuild, nodes, wanted)
         state.log(
             LogLevel.INFO,
             f"{len(wanted)} databases rebuilt in {state.now_s - began_s:.3f} s, {sum(counts)} records",
         )
+
+    async def _rebuild_all(
+        self, rebuild: Rebuild, nodes: list[int], wanted: list[DatabaseToRebuild]
+    ) -> list[int]:
+        """Rebuild all databases at once, and return their numbers of records. Raises Failed.
+
+        No database may wait for another: a program that holds a record of one may need a record of any other.
+        If the recovery cannot give it that record any more, only the next one can. So this one is given up
+        without waiting for that program.
+        """
+        failures: list[Failed] = []
+
+        async def run(database: DatabaseToRebuild) -> int:
+            try:
+                return await rebuild.run(database)
+            except Failed as failure:
+                failures.append(failure)
+                raise
+
+        work = self._runner.spawn("rebuild", self._runner.gather("rebuild", [run(each) for each in wanted]))
+        try:
+            while True:
+                pause = self._runner.sleep(CHECK_INTERVAL_S)
+                work.when_done(partial(pause.resolve, None))
+                await pause
+                if work.done:
+                    return work.result()
+                if failures:
+                    raise failures[0]
+                self._check_members(nodes)
+        finally:
+            work.cancel()
+
+    def _check_members(self, nodes: list[int]) -> None:
+        """Raises Overtaken if one of these nodes has left, or wants another recovery."""
+        state = self._state
+        if state.recovery_wanted:
+            raise Overtaken(f"another recovery is wanted: {state.recovery_wanted}", state.pnn)
+        active = state.active()
+        for pnn in nodes:
+            if pnn not in active:
+                raise Overtaken(f"node {pnn} has left")
+            if pnn in self._wanting:
+                raise Overtaken(f"node {pnn} wants another recovery", pnn)
 
 
 def _union(maps: Mapping[int, Reply]) -> list[DatabaseToRebuild]:

@@ -21,8 +21,10 @@ from ctdbpy.wire.srvids import SRVID_PROFILES
 
 #: Feature: as leader, the node wants to know whether a copy that it has had frozen is empty.
 EMPTY_COPIES: Final = "empty-copies"
+#: Feature: during a recovery, the node stores commits to the databases that are rebuilt already.
+EARLY_COMMITS: Final = "early-commits"
 #: What this release can do and older ones cannot, one word each.
-FEATURES: Final = (AGREES, EMPTY_COPIES)
+FEATURES: Final = (AGREES, EMPTY_COPIES, EARLY_COMMITS)
 
 
 def own_profile(state: State) -> Profile:
@@ -67,6 +69,11 @@ class NodeProfiles:
     def begin(self) -> None:
         """Listen to profiles of other nodes."""
         self._state.listen(SRVID_PROFILES, self._heard)
+
+    def has_feature(self, pnn: int, feature: str) -> bool:
+        """True if this node knows that node `pnn` has the feature."""
+        profile = self._state.profiles.get(pnn)
+        return profile is not None and feature in profile.features
 
     def settle(self) -> None:
         """Send the current profile to connected nodes that do not have it yet."""

@@ -16,8 +16,9 @@ from ctdbpy.core.effects import Exit, LogLevel, UpdateGuard
 from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.state import NOBODY, Freeze, Peer, Quorum, State
+from ctdbpy.core.state import NOBODY, Database, Freeze, Peer, Quorum, State
 from ctdbpy.wire.constants import NodeFlag, RunState
+from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
 #: A suspended node ends its daemon if databases are not frozen after this time. Freezing needs all record
 #: locks, and local programs hold those only for moments.
@@ -311,10 +312,11 @@ class ServeLease:
     def _end_unless_frozen(self) -> None:
         """End the daemon if a database cannot be frozen: local programs could still change it.
 
-        Those programs end with the daemon.
+        Those programs end with the daemon. A freeze that keeps out all but the holders of some records is
+        enough: these usually wait for another database, which the next recovery gives them.
         """
         state = self._state
-        moving = [each.name for each in state.databases.values() if not each.is_frozen]
+        moving = [each.name for each in state.databases.values() if not _is_closed(each)]
         if state.lease.suspended and not state.membership.map_is_new and moving:
             text = f"cannot suspend: {len(moving)} databases are not frozen after {FROZEN_WITHIN_S:g} s"
             state.log(
@@ -341,8 +343,16 @@ class ServeLease:
         if self._say_by_s is not None and now_s >= self._say_by_s:
             self._say_why()
         if self._frozen_by_s is not None and now_s >= self._frozen_by_s:
-            self._frozen_by_s = None
-            self._end_unless_frozen()
+            # If this host was paused, its workers have not had their time yet.
+            was_paused = now_s - self._frozen_by_s > REPORT_INTERVAL_S
+            self._frozen_by_s = now_s + FROZEN_WITHIN_S if was_paused else None
+            if not was_paused:
+                self._end_unless_frozen()
         if self._leaderless_s is not None and now_s >= self._leaderless_s:
             self._leaderless_s = None
             self.suspend("no node leads")
+
+
+def _is_closed(database: Database) -> bool:
+    """True if no local program can lock a record of this database any more."""
+    return database.is_frozen or (database.holders is not None and database.holders.is_exclusive)

@@ -7,7 +7,7 @@ Source: docs/reference 7.6.
 from __future__ import annotations
 
 from ctdbpy.core.effects import LogLevel, SetHealth
-from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.records.serving import Serving
 from ctdbpy.core.state import Database, State
 from ctdbpy.errors import StoreError
 from ctdbpy.wire.constants import INVALID_GENERATION, DbFlag, RunState
@@ -17,24 +17,51 @@ from ctdbpy.wire.records import db_id_of
 class Attaches:
     """The attached databases, and the clients that wait to attach one."""
 
-    def __init__(self, state: State, runner: Runner) -> None:
+    def __init__(self, state: State, serving: Serving) -> None:
         self._state = state
-        self._runner = runner
-        self._parked: list[Promise[bool]] = []
+        self._serving = serving
+        #: The number of clients that wait to attach.
+        self.parked = 0
 
-    @property
-    def are_open(self) -> bool:
-        """True while local clients may attach databases."""
-        return not self._state.is_recovering and self._state.runstate >= RunState.STARTUP
+    async def admit(self, name: str, flags: DbFlag) -> bool:
+        """Wait until a local client may attach this database. Returns False after DeferredAttachTO.
 
-    def wait_until_open(self) -> Promise[bool]:
-        """Wait until clients may attach. Gives True, or False after DeferredAttachTO."""
-        promise: Promise[bool] = Promise()
-        if self.are_open:
-            promise.resolve(True)
-            return promise
-        self._parked.append(promise)
-        return self._runner.limit(promise, self._state.tunables.deferred_attach_timeout, False)
+        During a recovery the client waits until the database is rebuilt, and for a new database until the
+        end. But the recovery may be waiting for a record that this client holds. So if a freeze is held up,
+        a new database is attached at once, and the recovery is restarted in order to include it.
+
+        Raises:
+            StoreError: as `attach`.
+        """
+        state, db_id = self._state, db_id_of(name)
+        until_s = state.now_s + state.tunables.deferred_attach_timeout
+        self.parked += 1
+        try:
+            while await self._serving.until(
+                lambda: self._is_open(db_id) or self._is_urgent(db_id), until_s - state.now_s
+            ):
+                if self._is_open(db_id):
+                    return True
+                if self._is_urgent(db_id):
+                    self.attach(name, flags)
+                    state.want_recovery(f"a client needs the new database {name!r} while a freeze waits")
+        finally:
+            self.parked -= 1
+        return False
+
+    def _is_open(self, db_id: int) -> bool:
+        state = self._state
+        database = state.databases.get(db_id)
+        is_served = not state.is_recovering if database is None else self._serving.serves(database)
+        return is_served and state.runstate >= RunState.STARTUP
+
+    def _is_urgent(self, db_id: int) -> bool:
+        state = self._state
+        return (
+            db_id not in state.databases
+            and self._serving.is_rebuilding(state.generation)
+            and any(each.holders is not None for each in state.databases.values())
+        )
 
     def attach(self, name: str, flags: DbFlag) -> Database:
         """Return the database with this name, and open it if it is not attached yet.
@@ -93,15 +120,3 @@ class Attaches:
         self._state.attaches += 1
         self._state.records.detach(database.db_id)
         self._state.log(LogLevel.NOTICE, f"detached {database.name!r}")
-
-    def settle(self) -> None:
-        """Let waiting clients attach after a recovery."""
-        if self._parked and self.are_open:
-            parked, self._parked = self._parked, []
-            for promise in parked:
-                promise.resolve(True)
-
-    @property
-    def parked(self) -> int:
-        """The number of clients that wait to attach."""
-        return sum(not promise.done for promise in self._parked)

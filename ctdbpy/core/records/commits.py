@@ -4,11 +4,15 @@
 No commit waits for remote nodes (`remote_commits`). Their clients have the leader commit. So the main site
 has all of a transaction or nothing, whenever the line is cut.
 
+A client may hold a chain lock while it commits. So commits do not wait for the end of a recovery, only until
+their database is rebuilt (`serving`).
+
 Source: docs/reference 7.6.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from ctdbpy.core.effects import DropClient, JobKind
@@ -17,11 +21,12 @@ from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.records.commit_numbers import number_after, read_number
 from ctdbpy.core.records.pushes import Pushes
 from ctdbpy.core.records.remote_commits import RemoteCommits
+from ctdbpy.core.records.serving import Serving
 from ctdbpy.core.requests import OK, Reply, refuse
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Client, Database, State
-from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import RecBuffer
 
 #: Status of the answer to TRANS3_COMMIT if a recovery has interrupted it.
 COMMIT_ENDED_BY_RECOVERY: Final = 2
@@ -48,14 +53,18 @@ class Commits:
         jobs: Jobs,
         pushes: Pushes,
         remote: RemoteCommits,
+        serving: Serving,
+        commits_early: Callable[[int], bool],
     ) -> None:
+        """commits_early: whether a node stores commits during a recovery. Upstream's daemon does not."""
         self._state = state
         self._runner = runner
         self._routing = routing
         self._jobs = jobs
         self._pushes = pushes
         self._remote = remote
-        self._recovery_over: list[Promise[None]] = []
+        self._serving = serving
+        self._commits_early = commits_early
         #: On a remote node: commits that wait until it takes part again, or until another commit has ended.
         self._turns: list[tuple[Database, Promise[None]]] = []
 
@@ -72,14 +81,33 @@ class Commits:
             # No client is left that could repeat the commit, and nodes may now have different copies.
             state.want_recovery(f"client {client.pid} vanished while committing to {database.name!r}")
             return refuse("the client is gone")
-        if not failed and state.recmode is RecoveryMode.NORMAL:
+        if not failed and self._serving.serves(database):
             return OK
         if failed:
             state.want_recovery(f"commit to {database.name!r} failed on {failed}")
-        over: Promise[None] = Promise()
-        self._recovery_over.append(over)
-        await self._runner.limit(over, state.tunables.control_timeout, None)
+        await self._rebuilt_everywhere(database)
         return refuse(ENDED_BY_RECOVERY, COMMIT_ENDED_BY_RECOVERY)
+
+    async def _rebuilt_everywhere(self, database: Database) -> None:
+        """Wait until a recovery has given all nodes the same copy, for ControlTimeout at most.
+
+        The client then reads in this node's copy whether its commit has succeeded. That this copy is thawed
+        is not enough: the node could die before any other has stored the result of the recovery.
+        """
+        state, serving = self._state, self._serving
+        until_s = state.now_s + state.tunables.control_timeout
+        asked_in: int | None = None
+
+        def is_due() -> bool:
+            return not state.is_recovering or (serving.serves(database) and state.generation != asked_in)
+
+        while await serving.until(is_due, until_s - state.now_s) and state.is_recovering:
+            asked_in = state.generation
+            # A node answers an update without records when it serves the database.
+            nothing = RecBuffer(database.db_id, ()).pack()
+            answers = [self._routing.call(pnn, Control.UPDATE_RECORD, nothing) for pnn in self._storing()]
+            if all([(await answer).is_good for answer in answers]):
+                return
 
     async def _store_on_main_site(self, database: Database, buffer: bytes, client_id: int) -> str:
         """Returns what went wrong, or ""."""
@@ -161,10 +189,17 @@ class Commits:
             state.want_recovery(f"{what} failed on {failed}")
         return refuse(ENDED_BY_RECOVERY) if failed else OK
 
-    async def update(self, database: Database, buffer: bytes, *, counts: int) -> Reply:
-        """Store records on this node: all or none, and on disk if the database is persistent."""
-        state = self._state
-        if state.is_recovering:
+    async def update(self, database: Database, buffer: bytes, generation: int, *, counts: int) -> Reply:
+        """Store records on this node: all or none, and on disk if the database is persistent.
+
+        generation: that of the sender. It may have thawed the database a moment before this node.
+        """
+        state, serving = self._state, self._serving
+        await serving.until(
+            lambda: serving.serves(database) or not serving.is_rebuilding(generation),
+            state.tunables.control_timeout,
+        )
+        if state.is_recovering and not (serving.serves(database) and generation == state.generation):
             return refuse(f"cannot update {database.name!r}: recovery is active")
         if database.unhealthy:
             return refuse(f"cannot update {database.name!r}: it is unhealthy: {database.unhealthy}")
@@ -198,16 +233,12 @@ class Commits:
         return OK
 
     def settle(self) -> None:
-        """Let waiting commits begin. After a recovery, answer those that it has interrupted."""
+        """Let waiting commits begin."""
         if self._turns:
             for database, turn in self._turns:
                 if not self._state.is_recovering and not database.committing:
                     turn.resolve(None)
             self._turns = [(database, turn) for database, turn in self._turns if not turn.done]
-        if self._recovery_over and not self._state.is_recovering:
-            over, self._recovery_over = self._recovery_over, []
-            for promise in over:
-                promise.resolve(None)
 
     def client_gone(self, client: Client) -> None:
         """A client is lost. If it had an old-style persistent update open, copies may differ: recover."""
@@ -217,7 +248,9 @@ class Commits:
                 self._state.want_recovery(f"client {client.pid} vanished while updating {database.name!r}")
 
     def _cannot(self, client_id: int, database: Database) -> str:
-        if self._state.is_recovering:
+        if self._state.is_recovering and not (
+            self._serving.serves(database) and all(map(self._commits_early, self._storing()))
+        ):
             return "recovery is active"
         if database.is_volatile:
             return "it is volatile"

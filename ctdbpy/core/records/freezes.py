@@ -18,9 +18,11 @@ from ctdbpy.core.effects import HoldJob, JobKind, LogLevel, SetHealth, Unlisten
 from ctdbpy.core.inputs import SessionLost
 from ctdbpy.core.jobs import Job, Jobs, Outcome
 from ctdbpy.core.procedures import Procedure, Promise, Runner
+from ctdbpy.core.records.holders import Holders
 from ctdbpy.core.requests import OK, Reply, refuse
 from ctdbpy.core.state import Database, Freeze, State
 from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag
+from ctdbpy.wire.lock_holders import LockHolders
 from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.srvids import srvid_of_pace
 
@@ -52,10 +54,11 @@ class _Push:
 class Freezes:
     """Freezes databases, and works on them while they are frozen."""
 
-    def __init__(self, state: State, runner: Runner, jobs: Jobs) -> None:
+    def __init__(self, state: State, runner: Runner, jobs: Jobs, holders: Holders) -> None:
         self._state = state
         self._runner = runner
         self._jobs = jobs
+        self._holders = holders
         #: By database: the freeze or thaw under way.
         self._changes: dict[int, Procedure[Reply]] = {}
         self._pushes: dict[int, _Push] = {}
@@ -372,8 +375,13 @@ class Freezes:
         self._changes[database.db_id] = self._runner.spawn(f"{to.value} {database.name}", work)
 
     async def _freeze(self, database: Database) -> Reply:
-        session = database.session
-        outcome = await self._jobs.start(JobKind.FREEZE, database.db_id, session=session).ended
+        session, began_s = database.session, self._state.now_s
+
+        def waits(report: bytes) -> None:
+            self._holders.reported(database, LockHolders.unpack(report), self._state.now_s - began_s)
+
+        outcome = await self._jobs.start(JobKind.FREEZE, database.db_id, session=session, on_part=waits).ended
+        self._holders.released(database)
         del self._changes[database.db_id]
         if outcome.is_good and database.session == session:
             database.freeze = Freeze.FROZEN

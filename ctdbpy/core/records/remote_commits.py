@@ -16,6 +16,7 @@ from typing import Final, TypeVar
 
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.records.commit_numbers import number_after, read_number
+from ctdbpy.core.records.serving import Serving
 from ctdbpy.core.requests import Reply, refuse
 from ctdbpy.core.state import Database, State
 from ctdbpy.wire.sites import CommitNotice, transaction_lock_key
@@ -30,9 +31,12 @@ T = TypeVar("T")
 class RemoteCommits:
     """On the main site: announces commits. On a remote node: stores them in order, and waits for them."""
 
-    def __init__(self, state: State, runner: Runner, on_stored: Callable[[Database, bytes], None]) -> None:
+    def __init__(
+        self, state: State, runner: Runner, serving: Serving, on_stored: Callable[[Database, bytes], None]
+    ) -> None:
         self._state = state
         self._runner = runner
+        self._serving = serving
         #: Called with each commit that this node of the main site has stored, in their order.
         self._on_stored = on_stored
         #: By database: resolved when the last action that was queued with `in_turn` has ended.
@@ -66,7 +70,7 @@ class RemoteCommits:
         generation = self._state.generation
 
         async def unless_outdated() -> Reply:
-            if not self._serves(generation):
+            if generation != self._state.generation or not self._serving.serves(database):
                 return refuse(f"cannot update {database.name!r}: a recovery has begun")
             return await act(database, buffer, write)
 

@@ -1,0 +1,86 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Programs that keep a database from being frozen, because they hold the chain lock of a record.
+
+Most of them wait for a record of another database, and let go when a recovery has rebuilt that one. A node
+that takes no part in recoveries can never give them that record, and cannot rejoin before they let go. So it
+kills them. The other nodes already count its processes as dead.
+
+Source: docs/decisions/023.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ctdbpy.core.effects import KillProcess, LogLevel
+from ctdbpy.core.state import Database, State
+from ctdbpy.wire.lock_holders import LockHolder, LockHolders
+
+#: The log names the holders when a freeze has waited for this long.
+NAME_AFTER_S: Final = 5.0
+
+
+class Holders:
+    """Keeps `Database.holders`, names the holders in the log, and kills them if this node is left out."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        #: This node's generation when a leader with another one last asked it to freeze a database.
+        self._outdated: int | None = None
+        #: By database: the holders that the log has named.
+        self._named: dict[int, tuple[LockHolder, ...]] = {}
+
+    def freeze_requested(self, generation: int) -> None:
+        """A leader with this generation asks for a freeze. If it is not this node's, the node is joining."""
+        self._outdated = None if generation == self._state.generation else self._state.generation
+
+    def reported(self, database: Database, holders: LockHolders, waited_s: float) -> None:
+        """A worker has reported which processes its freeze still waits for."""
+        before, database.holders = database.holders, holders
+        if waited_s >= NAME_AFTER_S and self._named.get(database.db_id) != holders.processes:
+            self._name(database, holders.processes, waited_s)
+        if before is not None and (reason := self._why_out()):
+            # Only a process in two reports in a row: it does not just use the record for a moment.
+            for holder in holders.processes:
+                if holder in before.processes:
+                    self._kill(database, holder, reason)
+
+    def released(self, database: Database) -> None:
+        """The freeze of this database does not wait any more."""
+        database.holders = None
+        if self._named.pop(database.db_id, None) is not None:
+            self._state.log(LogLevel.NOTICE, f"the freeze of {database.name!r} does not wait any more")
+            self._state.trouble(_subject(database), "")
+
+    def _name(self, database: Database, processes: tuple[LockHolder, ...], waited_s: float) -> None:
+        self._named[database.db_id] = processes
+        who = ", ".join(map(str, processes)) or "an unknown process"
+        text = f"cannot freeze {database.name!r}: a record is locked by {who}"
+        advice = "recoveries wait until the lock is released or the process ends"
+        self._state.log(LogLevel.WARNING, f"{text}; waited {waited_s:.0f} s so far; {advice}")
+        self._state.trouble(_subject(database), text)
+
+    def _why_out(self) -> str:
+        """Why no recovery will serve the programs of this node, "" if one may."""
+        state = self._state
+        if state.is_inactive:
+            return "this node is banned or stopped"
+        if not state.is_recovering:
+            return ""
+        if state.own.is_remote:
+            return "this remote node has to give up its records"
+        return "the other nodes have gone on without this one" if self._outdated == state.generation else ""
+
+    def _kill(self, database: Database, holder: LockHolder, reason: str) -> None:
+        """Kill a holder if it is a client of this daemon. Any other process is left to the administrator."""
+        state = self._state
+        client = next((each for each in state.clients.values() if each.pid == holder.pid), None)
+        if client is not None and not client.is_killed:
+            client.is_killed = True
+            text = f"killed {holder}: it keeps a record of {database.name!r} locked, and {reason}"
+            state.log(LogLevel.WARNING, text)
+            state.emit(KillProcess(holder.pid))
+
+
+def _subject(database: Database) -> str:
+    return f"freeze of {database.name}"
