@@ -58,6 +58,7 @@ def main() -> int:
     parser.add_argument(
         "--everyday", action="store_true", help="settings and versions change, cables flap, nodes join broken"
     )
+    parser.add_argument("--nesting", action="store_true", help="programs hold one record and need others")
     parser.add_argument(
         "--mixed", action="store_true", help="as --everyday, and the seed decides all options but --faults"
     )
@@ -92,6 +93,7 @@ def main() -> int:
         disks=options.disks,
         remote=options.remote,
         everyday=options.everyday,
+        nesting=options.nesting,
     )
     if options.mixed:
         wanted = [runs.mixed(each.seed, each.faults) for each in wanted]

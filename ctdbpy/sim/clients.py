@@ -72,6 +72,10 @@ class Program(ABC):
         """True while the database is frozen: a real program would hang in libtdb until the thaw."""
         return self.node.workers.is_locked(self.db_id)
 
+    def end(self) -> None:
+        """The program's process ends."""
+        self.is_dead = True
+
     def control(self, opcode: Control, data: bytes, srvid: int = 0) -> None:
         """Send a control to the daemon. `answered` is called with the reply."""
         self.reqid += 1

@@ -30,6 +30,7 @@ from ctdbpy.sim.fence_checkers import fence_referee
 from ctdbpy.sim.history import Change, Copies, Generation, History, counters_in
 from ctdbpy.sim.hosts import INTERFACE
 from ctdbpy.sim.locks import ClusterLock
+from ctdbpy.sim.nesting import NestingClient, NestingTransactor, NoDeadlock
 from ctdbpy.sim.network import Network
 from ctdbpy.sim.node import SimNode
 from ctdbpy.sim.power import PowerSwitch
@@ -101,6 +102,7 @@ class Cluster:
         is_patient: bool = False,
         remote: int = 0,
         everyday: bool = False,
+        nesting: bool = False,
     ) -> None:
         """Make the machines. `boot` starts the daemons.
 
@@ -117,6 +119,7 @@ class Cluster:
             remote: So many nodes, the last ones, are at another site.
             everyday: Settings and versions change, clocks jump, cables flap, and nodes join broken.
                 Between faults, clients work more slowly.
+            nesting: Some programs hold a record of one database while they use another.
             is_patient: Bans and steps of recoveries may last as long as in production, see `PATIENT`.
         """
         self.world = World(seed, saves_work=everyday)
@@ -129,6 +132,7 @@ class Cluster:
         if clients is None:
             clients = next(number for limit, number in CLIENTS if nodes <= limit)
         self._clients_per_node = clients
+        self._is_nesting = nesting
         self._programs: list[Program] = []
         self._db_id = db_id_of(DATABASE)
         self._tunables = Tunables()
@@ -149,11 +153,13 @@ class Cluster:
         self._turn = Turn(self.history.is_excluded)
         self._rest = ComesToRest(self.history)
         self._others = OthersGoOn(self.history)
+        self._no_deadlock = NoDeadlock(self.history, self.world)
         self.checkers: tuple[Checker, ...] = (
             *referee(self.history, self.lock, self.network),
             *fence_referee(self.history, self.lock, self.disk),
             self._rest,
             self._others,
+            self._no_deadlock,
             ClientsAnswered(self.history, self._programs),
         )
         if remote:
@@ -228,6 +234,10 @@ class Cluster:
         self.come_to_rest()
         self.start_programs()
         self.world.run(2.0)
+        if self._is_nesting:
+            self.come_to_rest()
+            self.ask_to_recover(self.history.main[0])
+            self._no_deadlock.await_recovery()
         for program in self._programs:
             program.is_stopped = True
         # What is still on its way to another site may be lost several times.
@@ -333,7 +343,10 @@ class Cluster:
             state = node.node.state
             if state.runstate is not RunState.RUNNING or not state.own.is_active or state.lease.suspended:
                 continue
-            if any(program.node is node and program.lives for program in self._programs):
+            running = [program for program in self._programs if program.node is node and program.lives]
+            if self._is_nesting and not any(isinstance(program, NestingClient) for program in running):
+                self._programs.append(NestingClient(self.world, node, DATABASE, self.keys, self._changed))
+            if running:
                 continue
             # One client has its own record, as smbd has for each session. It never waits for another node.
             own = [own_key(node)]
@@ -344,13 +357,14 @@ class Cluster:
             if self.network.remote:
                 self._programs.append(LockingTransactor(*common, self._transaction_began))
             elif node.pnn < TRANSACTORS_MAX:
-                self._programs.append(Transactor(*common))
+                self._programs.append(NestingTransactor(*common) if self._is_nesting else Transactor(*common))
         self._programs[:] = [program for program in self._programs if program.lives]
 
     def end_programs(self, node: SimNode) -> None:
         """Kill the clients of a node."""
         for program in self._programs:
-            program.is_dead = program.is_dead or program.node is node
+            if program.node is node:
+                program.end()
 
     # -- calls to checkers ------------------------------------------------------------------
 
@@ -550,44 +564,3 @@ def _shuts_down(node: SimNode) -> bool:
 
 def _listens(checker: Checker, method: str) -> bool:
     return getattr(type(checker), method) is not getattr(Checker, method)
-
-
-def run(
-    seed: int,
-    *,
-    nodes: int = 3,
-    faults: int = 12,
-    only: Collection[str] = (),
-    addresses: int = 0,
-    fencing: bool = False,
-    watchdogs: bool = False,
-    disks: bool = False,
-    resizing: bool = False,
-    odd_locks: bool = False,
-    bad: str = "",
-    remote: int = 0,
-) -> Cluster:
-    """Do one whole run, with `only` these faults, or with one `bad` node.
-
-    Raises `Violation` if a check fails.
-    """
-    cluster = Cluster(
-        seed,
-        nodes=nodes,
-        only=only,
-        addresses=addresses,
-        fencing=fencing,
-        watchdogs=watchdogs,
-        disks=disks,
-        resizing=resizing,
-        odd_locks=odd_locks,
-        is_patient=bool(bad),
-        remote=remote,
-    )
-    cluster.boot()
-    if bad:
-        cluster.endure(bad)
-    else:
-        cluster.trouble(faults)
-    cluster.peace()
-    return cluster

@@ -26,6 +26,7 @@ MIXED: Final = (
     ("watchdogs", 0.08),
     ("disks", 0.08),
     ("remote", 0.06),
+    ("nesting", 0.4),
 )
 
 
@@ -48,6 +49,7 @@ class Wanted:
     #: So many nodes, the last ones, are at another site.
     remote: int = 0
     everyday: bool = False
+    nesting: bool = False
 
     @property
     def command(self) -> str:
@@ -63,7 +65,8 @@ class Wanted:
         remote = f" --remote {self.remote}" if self.remote else ""
         odd_locks = f" --{'' if self.odd_locks else 'no-'}odd-locks"
         everyday = " --everyday" if self.everyday else ""
-        kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}{bad}{remote}{everyday}"
+        nesting = " --nesting" if self.nesting else ""
+        kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}{bad}{remote}{everyday}{nesting}"
         return f"python -m ctdbpy.sim {chosen}{addresses}{kinds} --trace"
 
 
@@ -110,6 +113,7 @@ def wanted_runs(
     disks: bool = False,
     remote: int = 0,
     everyday: bool = False,
+    nesting: bool = False,
 ) -> list[Wanted]:
     """The parameters of runs with consecutive seeds. The seed decides those that are None."""
     return [
@@ -127,6 +131,7 @@ def wanted_runs(
             disks,
             remote,
             everyday,
+            nesting,
         )
         for seed in range(first, first + runs)
     ]
@@ -150,6 +155,7 @@ def mixed(seed: int, faults: int = FAULTS) -> Wanted:
         disks=has["disks"],
         remote=int(has["remote"]),
         everyday=True,
+        nesting=has["nesting"],
     )
 
 
@@ -171,6 +177,7 @@ def one(wanted: Wanted, *, with_trace: bool = False) -> Result:
         is_patient=bool(wanted.bad),
         remote=wanted.remote,
         everyday=wanted.everyday,
+        nesting=wanted.nesting,
     )
     failure = ""
     try:
@@ -186,3 +193,46 @@ def one(wanted: Wanted, *, with_trace: bool = False) -> Result:
         failure = traceback.format_exc()
     trace = tuple(cluster.world.trace) if with_trace else ()
     return Result(wanted, cluster.changes, failure, trace, cluster.world.digest if with_trace else "")
+
+
+def run(
+    seed: int,
+    *,
+    nodes: int = 3,
+    faults: int = 12,
+    only: Collection[str] = (),
+    addresses: int = 0,
+    fencing: bool = False,
+    watchdogs: bool = False,
+    disks: bool = False,
+    resizing: bool = False,
+    odd_locks: bool = False,
+    bad: str = "",
+    remote: int = 0,
+    nesting: bool = False,
+) -> Cluster:
+    """Do one whole run, with `only` these faults, or with one `bad` node.
+
+    Raises `Violation` if a check fails.
+    """
+    cluster = Cluster(
+        seed,
+        nodes=nodes,
+        only=only,
+        addresses=addresses,
+        fencing=fencing,
+        watchdogs=watchdogs,
+        disks=disks,
+        resizing=resizing,
+        odd_locks=odd_locks,
+        is_patient=bool(bad),
+        remote=remote,
+        nesting=nesting,
+    )
+    cluster.boot()
+    if bad:
+        cluster.endure(bad)
+    else:
+        cluster.trouble(faults)
+    cluster.peace()
+    return cluster

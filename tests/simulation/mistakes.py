@@ -30,11 +30,13 @@ from ctdbpy.core.leader.recovery import Recovery
 from ctdbpy.core.membership.farewell import Farewell
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.membership.links import Links
+from ctdbpy.core.membership.profiles import NodeProfiles
 from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.membership.serve_lease import ServeLease
 from ctdbpy.core.quorum import Agreement
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.freezes import Freezes
+from ctdbpy.core.records.serving import Serving
 from ctdbpy.core.requests import OK, Reply
 from ctdbpy.core.state import Client as CoreClient
 from ctdbpy.core.state import Database, State
@@ -165,6 +167,14 @@ def calls_are_forgotten(patch: pytest.MonkeyPatch) -> None:
             super(MemoryRecords, self).set_recovery(True)
 
     patch.setattr(MemoryRecords, "set_recovery", set_recovery)
+
+
+def calls_wait_for_the_whole_recovery(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Serving, "_tell_engine", lambda _self: None)
+
+
+def commits_wait_for_the_whole_recovery(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(NodeProfiles, "has_feature", lambda _self, _pnn, _feature: False)
 
 
 def ban_never_ends(patch: pytest.MonkeyPatch) -> None:

@@ -10,13 +10,13 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pytest
 
 from ctdbpy.sim import runs
 from ctdbpy.sim.checkers import Violation
-from ctdbpy.sim.cluster import run
+from ctdbpy.sim.runs import run
 from tests.simulation import mistakes, site_mistakes
 
 SEEDS = 30
@@ -51,6 +51,7 @@ class Mutant:
     #: One node is bad in this way, and no other fault happens.
     bad: str = ""
     remote: int = 0
+    nesting: bool = False
     #: For a mistake that is rarely exposed: the seed of the mixed run that found it. Only this run is made.
     mixed: int = 0
 
@@ -90,6 +91,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     resizing=mutant.resizing,
                     odd_locks=mutant.odd_locks,
                     bad=mutant.bad,
+                    nesting=mutant.nesting,
                 )
             except Violation as violation:
                 noticed = Verdict(mutant, violation.checker, seed, str(violation))
@@ -101,7 +103,7 @@ def hunt(mutant: Mutant) -> Verdict:
 def _replay(mutant: Mutant) -> Verdict:
     with pytest.MonkeyPatch.context() as patch:
         mutant.patch(patch)
-        failure = runs.one(runs.mixed(mutant.mixed, CAMPAIGN_FAULTS)).failure
+        failure = runs.one(replace(runs.mixed(mutant.mixed, CAMPAIGN_FAULTS), nesting=mutant.nesting)).failure
     return Verdict(mutant, failure.partition(":")[0], mutant.mixed, failure or "nobody noticed")
 
 
@@ -125,6 +127,13 @@ TABLE: tuple[Mutant, ...] = (
     ),
     Mutant("stale copies count", mistakes.stale_copies_count, ("NoLostWrites",), _OUT_AND_DEAD),
     Mutant("an answer is lost", mistakes.answer_is_lost, ("ClientsAnswered",), ("recover",)),
+    *(
+        Mutant(patch.__name__.replace("_", " "), patch, ("NoDeadlock",), ("slow",), nesting=True)
+        for patch in (
+            mistakes.calls_wait_for_the_whole_recovery,
+            mistakes.commits_wait_for_the_whole_recovery,
+        )
+    ),
     Mutant("a recovery never ends", mistakes.recovery_never_ends, ("ComesToRest",)),
     Mutant(
         "a client takes what is not its",

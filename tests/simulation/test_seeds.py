@@ -12,8 +12,9 @@ import pytest
 
 from ctdbpy.sim import runs
 from ctdbpy.sim.bad_nodes import KINDS
-from ctdbpy.sim.cluster import HARMLESS, Cluster, run
+from ctdbpy.sim.cluster import HARMLESS, Cluster
 from ctdbpy.sim.faults import FAULTS, FENCING_FAULTS, RARE_FAULTS
+from ctdbpy.sim.runs import run
 from ctdbpy.sim.scenarios import play
 from tests.simulation.mutants import CAMPAIGN_FAULTS
 
@@ -122,6 +123,12 @@ def test_clusters_with_addresses_have_each_in_one_place(nodes: int, share: slice
 def test_clusters_with_a_fence_command_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(4000, 4000 + max(4, SEEDS // 5))[share]:
         _replay(runs.Wanted(seed, nodes, addresses=6 if seed % 4 == 0 else 0, fencing=True))
+
+
+@pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
+def test_programs_that_hold_one_record_and_need_another_go_on(nodes: int, remote: int, share: slice) -> None:
+    for seed in range(9000, 9000 + max(4, SEEDS // 5))[share]:
+        _replay(runs.Wanted(seed, nodes, fencing=seed % 2 == 0, remote=remote, nesting=True))
 
 
 @pytest.mark.parametrize("nodes", [3, 5])

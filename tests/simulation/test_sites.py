@@ -14,7 +14,8 @@ from ctdbpy.core.requests import refuse
 from ctdbpy.sim import network
 from ctdbpy.sim.checkers import persistent_value
 from ctdbpy.sim.clients import Client, Program
-from ctdbpy.sim.cluster import DATABASE, HARMLESS, Cluster, run
+from ctdbpy.sim.cluster import DATABASE, HARMLESS, Cluster
+from ctdbpy.sim.runs import run
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
