@@ -54,7 +54,10 @@ class Records(Protocol):
         """Tunables by name. The engine ignores those that it does not know."""
 
     def set_recovery(self, active: bool) -> None:
-        """Enter or leave recovery mode. While it is active, no call is executed and clients' calls wait."""
+        """While this is active, no call is executed and clients' calls wait.
+
+        It ends before the node's recovery mode does, when the first database is thawed (`records.serving`).
+        """
 
     # -- databases ---------------------------------------------------------------
 

@@ -37,7 +37,7 @@ _ATTACHES: Final = {
 async def _attach(components: Components, request: Request, name: str) -> Reply:
     """Attach a database, and have other nodes attach it, too.
 
-    Local programs wait during a recovery. Attaches from other daemons do not, because they may be part of it.
+    Local programs wait during a recovery (`Attaches.admit`). Other daemons do not: they may be leading it.
     """
     state = components.state
     opcode = Control(request.control.opcode)

@@ -75,6 +75,10 @@ class Pushes:
             if pushed.generation != state.generation or state.databases.get(database.db_id) is not database:
                 # A recovery has given all nodes the record as its owner had it.
                 return ""
+            if database.generation != state.generation and database.transaction is None:
+                # No node has rebuilt the database yet, so the recovery under way will do the same. A commit
+                # must not wait for that: its client may hold a record of this database.
+                return ""
             try:
                 is_stored = self._store(pushed)
             except StoreError as error:

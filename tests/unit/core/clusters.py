@@ -174,7 +174,7 @@ class Cluster:
             match effect:
                 case SendControl(pnn, reqid, opcode, srvid, client_id, flags, data):
                     control = ReqControl(
-                        generation=0,
+                        generation=harness.node.state.generation,
                         destnode=pnn,
                         srcnode=own,
                         reqid=reqid,
