@@ -125,12 +125,14 @@ def test_a_program_that_never_lets_go_is_named_and_the_other_nodes_go_on(
 ) -> None:
     hosts = roles(cluster)
     for each in hosts:
-        cluster.tool(each, "setvar", "RecoverTimeout", "4")
+        cluster.tool(each, "setvar", "RecoverTimeout", "6")
     host = hosts.pop(place)
     holder = Holder(cluster, host)
     begin_recovery(cluster, host)
     process = rf"process {holder.pid} \(python[\d.]*\)"
     wait_logged(cluster, host, rf"cannot freeze 'outer.tdb': a record is locked by {process}")
+    status = [sys.executable, "-m", "ctdbpy.cli", "status"]
+    assert re.search(process, cluster.lab.run(host, status, timeout_s=LIMIT_S, check=False).stdout)
     wait_logged(cluster, host, rf"killed {process}: .* this node is banned")
     assert Holder(cluster, hosts[0]).finish() == 1
     cluster.tool(host, "unban")
