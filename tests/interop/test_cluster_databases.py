@@ -3,12 +3,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Iterator
 
 import pytest
 
 from ctdbpy.client.connection import Connection
+from ctdbpy.lab import wait_until
 from ctdbpy.store.tdb import jenkins_hash
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
@@ -51,9 +53,13 @@ def _vacuumed(stand: Stand) -> Iterator[str]:
     yield from _copies(stand, database)
     for _round in range(3):
         for host in stand.lab.nodes:
-            with Connection(stand.lab.path(host, "/run/ctdb/ctdbd.socket")) as connection:
-                connection.ask(Control.DB_VACUUM, DbVacuum(db_id_of(database), False))
+            _vacuum(stand, host, database)
             yield from _copies(stand, database)
+
+
+def _vacuum(stand: Stand, host: str, database: str) -> None:
+    with Connection(stand.lab.path(host, "/run/ctdb/ctdbd.socket")) as connection:
+        connection.ask(Control.DB_VACUUM, DbVacuum(db_id_of(database), False))
 
 
 def _copies(stand: Stand, database: str) -> Iterator[str]:
@@ -85,3 +91,39 @@ def test_a_detached_database_is_empty_when_it_is_attached_again(trio: Pair) -> N
         assert "Dumped 0 records" in tool("n2", "catdb", "comes.tdb").stdout
         tool("n2", "writekey", "comes.tdb", "key", "again")
         assert tool("n0", "readkey", "comes.tdb", "key").stdout == "Data: size:5 ptr:[again]\n"
+
+
+def test_a_node_without_the_lmaster_role_is_traversed_and_vacuumed(trio: Pair) -> None:
+    database = "no_lmaster.tdb"
+    for stand in (trio.ours, trio.debian):
+        tool, nodes = stand.cluster.tool, stand.lab.nodes
+        for host in nodes:
+            tool(host, "attach", database)
+        with _without_lmaster_role(stand, "n1"):
+            for key in KEYS:
+                tool("n1", "writekey", database, key, "value")
+            for host in nodes:
+                assert "Dumped 6 records" in tool(host, "catdb", database).stdout, host
+            for key in KEYS:
+                tool("n0", "deletekey", database, key)
+            for host in [*nodes] * 3:
+                _vacuum(stand, host, database)
+            for host in nodes:
+                assert "Dumped 0 record(s)" in tool(host, "cattdb", database).stdout, host
+
+
+@contextlib.contextmanager
+def _without_lmaster_role(stand: Stand, host: str) -> Iterator[None]:
+    def set_role(role: str, lmasters: int) -> None:
+        def is_recovered() -> bool:
+            said = (stand.cluster.tool(each, "status").stdout for each in stand.lab.nodes)
+            return all(f"Size:{lmasters}\n" in text and "Recovery mode:NORMAL" in text for text in said)
+
+        stand.cluster.tool(host, "setlmasterrole", role)
+        wait_until(f"the vnnmap has {lmasters} nodes", is_recovered, timeout_s=30)
+
+    set_role("off", 2)
+    try:
+        yield
+    finally:
+        set_role("on", 3)

@@ -40,7 +40,7 @@ def without_role(pnn: int = NO_LMASTER, count: int = 3) -> Cluster:
     return cluster
 
 
-def leased(harness: Harness) -> tuple[int, ...]:
+def leased(harness):
     """The nodes whose leases this node confirms."""
     return of_kind(harness.effects, UpdateGuard)[-1].linked
 
