@@ -4,11 +4,12 @@
 from __future__ import annotations
 
 import math
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
-from ctdbpy.lab import Lab
+from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.domain import CONTROLLER
 
@@ -65,9 +66,23 @@ def _command(*, ctdbpy: str, debian: str) -> Action:
     return lambda stack, node: stack.lab.shell(node, debian if stack.cluster.flavour == "debian" else ctdbpy)
 
 
-def _kill_smbd(lab: Lab, node: str) -> None:
-    # From 4.18 on, smbd's children have names such as "smbd[10.78.0.101]".
-    lab.shell(node, "pkill -KILL ^smbd")
+def _kill_smbd(stack: Stack, node: str) -> None:
+    """Kill smbd at the worst moment, just after a health check. Otherwise chance would decide the wait."""
+    interval_s = int(stack.cluster.tool(node, "getvar", "MonitorInterval").stdout.split()[-1])
+    seen, seen_s = "", math.inf
+
+    def has_just_checked() -> bool:
+        nonlocal seen, seen_s
+        said = stack.cluster.tool(node, "event", "status", "legacy", "monitor").stdout
+        if said == seen:
+            return False
+        # A node that has just become healthy is checked more often.
+        gap_s, seen, seen_s = time.monotonic() - seen_s, said, time.monotonic()
+        return gap_s > 0.8 * interval_s
+
+    wait_until(f"'{node}' has run 'monitor'", has_just_checked, timeout_s=10 * interval_s, pause_s=0.5)
+    # Newer versions give smbd's children names such as "smbd[10.78.0.101]".
+    stack.lab.shell(node, "pkill -KILL ^smbd")
 
 
 def _silence_private(lab: Lab, node: str) -> None:
@@ -84,13 +99,13 @@ _SILENT: Final = Fault(
 STANDARD: Final = (
     Fault("power", "a member loses power", "member", _on_node(Lab.power_off), Stack.boot),
     Fault("power-leader", "the leader loses power", "leader", _on_node(Lab.power_off), Stack.boot),
-    Fault("smbd", "smbd killed", "member", _on_node(_kill_smbd), lambda stack, node: stack.samba.start(node)),
+    Fault("smbd", "smbd killed", "member", _kill_smbd, lambda stack, node: stack.samba.start(node)),
     Fault(
         "drain",
         "a member is drained",
         "member",
-        _command(ctdbpy="ctdbctl node drain --yes", debian="ctdb stop"),
-        _command(ctdbpy="ctdbctl node resume", debian="ctdb continue"),
+        _command(ctdbpy="ctdbctl node drain --yes", debian="ctdb disable; ctdb stop"),
+        _command(ctdbpy="ctdbctl node resume", debian="ctdb continue; ctdb enable"),
     ),
     _SILENT,
     replace(_SILENT, seconds=4),

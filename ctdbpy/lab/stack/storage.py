@@ -134,10 +134,11 @@ class CephFs(Storage):
         self._lab.wait_for("ceph", "ceph mds stat | grep -v laggy | grep up:active")
 
     def stall(self) -> None:
-        self._lab.freeze("ceph")
+        # Not the OSD: a pool with one copy does not recover from its pause.
+        self._lab.shell("ceph", "pkill -STOP -x ceph-mds")
 
     def resume(self) -> None:
-        self._lab.thaw("ceph")
+        self._lab.shell("ceph", "pkill -CONT -x ceph-mds")
 
 
 class Gluster(Storage):
