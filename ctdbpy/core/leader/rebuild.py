@@ -134,9 +134,15 @@ class Rebuild(ControlRound):
         await self.runner.gather("prepare", [table.begun(), *prepared, *saved, *remote])
         count = await table.spread(self._others, srvid)
         await self._confirm(wanted, count)
-        last = [(Control.DB_TRANSACTION_COMMIT, transaction), (Control.DB_THAW, number)]
-        ended = [self.in_order(pnn, last, at_once=self._is_ours(pnn)) for pnn in self._nodes]
-        await self.runner.gather("commit", ended)
+        if all(map(self._is_ours, self._nodes)):
+            last = [(Control.DB_TRANSACTION_COMMIT, transaction), (Control.DB_THAW, number)]
+            await self.runner.gather(
+                "commit", [self.in_order(pnn, last, at_once=True) for pnn in self._nodes]
+            )
+        else:
+            # A thawed node sends calls at once. ctdbd loses those that arrive before its own commit.
+            await self.all(self._nodes, Control.DB_TRANSACTION_COMMIT, transaction)
+            await self.all(self._nodes, Control.DB_THAW, number)
         return count
 
     async def _attach(self, wanted: DatabaseToRebuild) -> None:

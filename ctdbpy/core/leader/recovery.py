@@ -215,9 +215,10 @@ class Recovery:
     async def _databases(self, rebuild: Rebuild, nodes: list[int], generation: int) -> None:
         """Bring every database to the new generation."""
         state = self._state
-        if nodes == [state.pnn] and not state.hearing.was_ever_linked:
+        is_freezing = any(each.freeze is Freeze.FREEZING for each in state.databases.values())
+        if nodes == [state.pnn] and not state.hearing.was_ever_linked and not is_freezing:
             # This node has been alone since it started. So it owns every record, and there are no other
-            # copies to merge.
+            # copies to merge. A freeze that still waits for a program needs the timeouts of a rebuild.
             for database in list(state.databases.values()):
                 state.set_db_generation(database, generation)
             frozen = [each.db_id for each in state.databases.values() if each.freeze is not Freeze.THAWED]

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from ctdbpy.core.effects import HoldJob, JobKind, Log, LogLevel, SendControl
 from ctdbpy.core.inputs import MessageArrived
+from ctdbpy.core.leader.rebuild import Rebuild
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode
@@ -149,3 +150,27 @@ def test_steps_that_depend_on_each_other_may_be_sent_without_waiting() -> None:
     cluster.release(0)
     assert [job.kind for job in source.workers.seen][-3:] == [JobKind.FREEZE, JobKind.BEGIN, JobKind.WIPE]
     assert records(cluster, 0) == {}
+
+
+def test_no_node_thaws_before_a_ctdbd_has_committed(monkeypatch) -> None:
+    """It would lose the calls of the new generation that arrive earlier."""
+    cluster = with_database()
+    put(cluster, 1, b"k", 1, b"v")
+    monkeypatch.setattr(Rebuild, "_is_ours", lambda _rebuild, pnn: pnn != 0)
+    slow, database = cluster.nodes[0], cluster.nodes[1].node.state.databases[DB_ID]
+    do = slow.workers.do
+
+    def hold_commit(job):
+        if job.kind is not JobKind.COMMIT:
+            return do(job)
+        slow.held.append(job)
+        return []
+
+    monkeypatch.setattr(slow.workers, "do", hold_commit)
+    cluster.send(LEADER, Control.SET_RECMODE, U32.pack(1))
+    cluster.advance(2)
+    assert [job.kind for job in slow.held] == [JobKind.COMMIT]
+    assert database.is_frozen
+    monkeypatch.setattr(slow.workers, "do", do)
+    cluster.release(0)
+    assert not cluster.nodes[1].node.state.databases[DB_ID].is_frozen
