@@ -35,7 +35,6 @@ from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.membership.serve_lease import ServeLease
 from ctdbpy.core.quorum import Agreement
 from ctdbpy.core.records.commits import Commits
-from ctdbpy.core.records.freezes import Freezes
 from ctdbpy.core.records.serving import Serving
 from ctdbpy.core.requests import OK, Reply
 from ctdbpy.core.state import Client as CoreClient
@@ -52,7 +51,6 @@ from ctdbpy.store.bulk import pull
 from ctdbpy.store.merge import Merge
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire import packets
-from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.disk_slots import GivenUp, Slot
 from ctdbpy.wire.records import RecBuffer, RecordHeader
 
@@ -340,22 +338,6 @@ def who_has_no_records_yet_counts(patch: pytest.MonkeyPatch) -> None:
 def banned_nodes_count_for_a_new_majority(patch: pytest.MonkeyPatch) -> None:
     right = Agreeing._obstacle
     patch.setattr(Agreeing, "_obstacle", lambda self, own, _: right(self, own, self._state.connected()))
-
-
-def late_databases_are_not_frozen(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Freezes, "_freeze_late_ones", lambda _self: None)
-
-
-def a_starting_node_keeps_its_trust(patch: pytest.MonkeyPatch) -> None:
-    right = ServeLease.suspend
-
-    def suspend(self: ServeLease, reason: str) -> None:
-        trusted = set(self._state.membership.trusted_generations)
-        right(self, reason)
-        if self._state.runstate < RunState.STARTUP and not self._state.own.is_remote:
-            self._state.membership.trusted_generations = trusted
-
-    patch.setattr(ServeLease, "suspend", suspend)
 
 
 def one_look_at_the_lock_is_proof(patch: pytest.MonkeyPatch) -> None:

@@ -210,7 +210,7 @@ TABLE: tuple[Mutant, ...] = (
         ("FencedFirst",),
         ("pause_in_recovery", "revive"),
         fencing=True,
-        first=5,
+        first=40,
     ),
     Mutant(
         "an error is taken for a yes",
@@ -370,8 +370,6 @@ TABLE: tuple[Mutant, ...] = (
         for patch, checker, seed in (
             (mistakes.one_look_at_the_lock_is_proof, "ComesToRest", 200981),
             (mistakes.banned_nodes_count_for_a_new_majority, "TransactionsLast", 400421),
-            (mistakes.late_databases_are_not_frozen, "FencedFirst", 502663),
-            (mistakes.a_starting_node_keeps_its_trust, "NoLostWrites", 516827),
         )
     ),
 )

@@ -9,13 +9,13 @@ from ctdbpy.core.effects import Log
 from ctdbpy.core.leader.left_copies import that_count
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.requests import Reply
-from ctdbpy.wire.constants import INVALID_GENERATION
+from ctdbpy.wire.constants import INVALID_GENERATION, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader
 from ctdbpy.wire.structures import BanState
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import Harness, of_kind
-from tests.unit.core.test_clusters import VOLATILE, agree, stored
+from tests.unit.core.test_clusters import VOLATILE, agree, attach, stored
 from tests.unit.core.test_quorum import running
 
 DB = 7
@@ -123,3 +123,25 @@ def test_without_a_valid_copy_to_compare_with_none_counts() -> None:
     left = {1: {DB: 50}, 2: {DB: 60}}
     assert that_count(left, copies, copies) == {}
     assert that_count({}, copies, copies) == {}
+
+
+def test_a_stopped_node_freezes_a_database_that_another_node_attaches_late() -> None:
+    """Otherwise it would never be still, and its programs could change that database."""
+    cluster = running()
+    assert cluster.ask(0, Control.STOP_NODE)[0] == 0
+    cluster.advance(3)
+    db_id = attach(cluster, 1, "late.tdb", Control.DB_ATTACH)
+    database = cluster.nodes[0].node.state.databases[db_id]
+    assert database.is_frozen
+    assert database.is_invalid
+
+
+def test_a_node_that_loses_its_lease_while_it_starts_does_not_trust_its_copies() -> None:
+    """Others may recover without it. As the next leader, it would take their newer copies for stale."""
+    cluster = running()
+    state = cluster.nodes[0].node.state
+    state.runstate = RunState.FIRST_RECOVERY
+    assert state.membership.trusted_generations
+    cluster.cut(0, 1)
+    cluster.cut(0, 2)
+    assert not state.membership.trusted_generations
