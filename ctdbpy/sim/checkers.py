@@ -36,8 +36,6 @@ STOPPED_SHARES: Final = {"hung_disk": 0.15, "loses_packets": 0.6}
 #: A leader may count on nodes that it has heard within this time: a node that has died since may have
 #: confirmed the lease before.
 WITNESS_S: Final = 0.6
-
-
 #: A host that was paused may process another node's goodbye this much later.
 GOODBYE_S: Final = 10.0
 
@@ -345,14 +343,19 @@ class MinorityStands(Checker):
         self._left: dict[int, tuple[int, float]] = {}
         #: By pnn: the node's life and its `ran_s` at its last change.
         self._changed: dict[int, tuple[int, float]] = {}
+        self._number: int | None = None
 
     def went_on(self, generation: Generation) -> None:
+        before, self._number = self._number, generation.number
         for node in self.history.nodes:
             if node.pnn in generation.members or not node.is_up:
                 self._left.pop(node.pnn, None)
                 continue
             known = self._left.get(node.pnn)
-            if known is None or known[0] != node.life:
+            # A remote node may have been taken in again without having changed a record since.
+            state = node.node.state
+            was_in = node.is_remote and state.generation == before and not state.is_recovering
+            if known is None or known[0] != node.life or (was_in and node.pnn not in self.history.shut_out):
                 is_mapped = node.pnn in generation.mapped
                 began_s = node.ran_s if is_mapped else generation.ran_s.get(node.pnn, node.ran_s)
                 self._left[node.pnn] = (node.life, began_s)
