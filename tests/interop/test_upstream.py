@@ -3,15 +3,22 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
+import re
+import signal
 import subprocess
+import threading
+from concurrent.futures import CancelledError, ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-RUNNER = Path(__file__).with_name("upstream.sh")
+UPSTREAM_SH = Path(__file__).with_name("upstream.sh")
 FOLDER = Path(__file__).parents[2] / ".dev" / "upstream"
 _BUILD_LIMIT_S = 1800
-_RUN_LIMIT_S = 600
+# database/recovery.002 calls `onnode` 1,600 times, which takes ten minutes on a busy machine.
+_RUN_LIMIT_S = 1800
 # A script has three daemons of its own, and waits for most of its half minute.
 _AT_ONCE = 4
 _TRACEBACK = "Traceback (most recent call last)"
@@ -40,71 +47,88 @@ class KnownDifferenceError(Exception):
     """A script has failed at the step where our daemon differs on purpose."""
 
 
-#: By script: why it fails, and what it prints just before the step that fails.
+#: By script: why it fails, and a pattern of what it prints when it has reached that step.
 DIFFERENCES = {
     "simple/cluster.091": (
         "a daemon of another version has to exit; ours stays, refuses the links and logs why",
-        "Will use PID file",
+        r"CTDB_TEST_SAMBA_VERSION=0x(?!00040011)",  # ours is 4.17 towards other nodes
     ),
 }
 
 
-class Run:
-    """One call of upstream.sh. Killing it kills all the daemons and clients that it has started."""
+class Runner:
+    """Calls upstream.sh, from any thread. Killing a call kills its daemons and clients, too."""
 
-    def __init__(self, log, *arguments):
-        self._log = log
-        argv = ["setpriv", "--pdeathsig", "KILL", RUNNER, FOLDER, *arguments]
-        with log.open("wb") as output:
-            self._process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+    def __init__(self):
+        self._lock = threading.Lock()
+        self._processes = []
+        self._is_closed = False
 
-    def wait(self, timeout_s=_RUN_LIMIT_S):
-        """Returns exit code and output. The output has the daemons' logs; pytest shows it after a failure."""
-        try:
-            code = self._process.wait(timeout_s)
-        finally:
-            self.kill()
-            output = self._log.read_text(errors="replace")
-            print(output)
-        return code, output
+    def run(self, *arguments, timeout_s=_RUN_LIMIT_S):
+        """Returns exit code and output, which has the daemons' logs after a failure."""
+        with self._lock:
+            if self._is_closed:
+                raise CancelledError
+            process = subprocess.Popen(
+                ["setpriv", "--pdeathsig", "KILL", UPSTREAM_SH, FOLDER, *arguments],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                errors="replace",
+                process_group=0,
+            )
+            self._processes.append(process)
+        with process:
+            try:
+                output = process.communicate(timeout=timeout_s)[0]
+            except subprocess.TimeoutExpired:
+                _kill(process)
+                output = f"{process.communicate()[0]}\nkilled after {timeout_s} s"
+            finally:
+                _kill(process)
+        return process.returncode, output
 
-    def kill(self):
-        self._process.kill()
-        self._process.wait()
+    def close(self):
+        """Kill the calls that are under way, and refuse further ones."""
+        with self._lock:
+            self._is_closed = True
+        for process in self._processes:
+            _kill(process)
+
+
+def _kill(process):
+    if process.poll() is None:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
 
 
 @pytest.fixture(scope="module")
-def scripts(tmp_path_factory):
+def scripts():
     """Fetch and build upstream's tests if needed. Returns their files by the names in `SCRIPTS`."""
-    code, output = Run(tmp_path_factory.mktemp("upstream") / "build.log", "build").wait(_BUILD_LIMIT_S)
+    code, output = Runner().run("build", timeout_s=_BUILD_LIMIT_S)
     assert code == 0, output
     found = (FOLDER / "samba/ctdb/tests/INTEGRATION").glob("*/*.sh")
     return {f"{path.parent.name}/{'.'.join(path.name.split('.')[:2])}": path for path in found}
 
 
 @pytest.fixture(scope="module")
-def start(request, scripts, tmp_path_factory):
-    """A function that returns the run of a script, and starts the next selected scripts beside it."""
-    logs = tmp_path_factory.mktemp("scripts")
+def runs(request, scripts):
+    """Run the selected scripts, several at a time. Returns a future of `Runner.run` for each name."""
     cases = [item for item in request.session.items if getattr(item, "function", None) is test_script_passes]
     selected = [item.callspec.params["name"] for item in cases]
-    runs = {}
-
-    def start(name):
-        for each in selected[selected.index(name) :][:_AT_ONCE]:
-            if each not in runs and each in scripts:
-                runs[each] = Run(logs / f"{each.replace('/', '.')}.log", "tests", "ours", scripts[each])
-        return runs[name]
-
-    yield start
-    for run in runs.values():
-        run.kill()
+    with ThreadPoolExecutor(_AT_ONCE) as pool, contextlib.closing(Runner()) as runner:
+        yield {
+            name: pool.submit(runner.run, "tests", "ours", scripts[name])
+            for name in selected
+            if name in scripts
+        }
 
 
 def case(name):
     if name not in DIFFERENCES:
         return name
-    reason, _text = DIFFERENCES[name]
+    reason, _pattern = DIFFERENCES[name]
     mark = pytest.mark.xfail(reason=reason, raises=KnownDifferenceError, strict=True)
     return pytest.param(name, marks=mark)
 
@@ -114,10 +138,11 @@ def test_every_script_of_upstream_is_listed(scripts):
 
 
 @pytest.mark.parametrize("name", [case(name) for name in SCRIPTS])
-def test_script_passes(start, name):
-    code, output = start(name).wait()
+def test_script_passes(runs, name):
+    code, output = runs[name].result()
+    print(output)
     assert _TRACEBACK not in output
-    if code and name in DIFFERENCES and DIFFERENCES[name][1] in output:
+    if code and name in DIFFERENCES and re.search(DIFFERENCES[name][1], output):
         raise KnownDifferenceError(name)
     assert code == 0
     # The exit code is 0 for a script that skips itself, too.
@@ -125,7 +150,8 @@ def test_script_passes(start, name):
 
 
 @pytest.mark.usefixtures("scripts")
-def test_clients_pass_on_three_nodes_at_a_time(tmp_path):
-    code, output = Run(tmp_path / "clients.log", "clients", "ours").wait()
+def test_clients_pass_on_three_nodes_at_a_time():
+    code, output = Runner().run("clients", "ours")
+    print(output)
     assert _TRACEBACK not in output
     assert code == 0
