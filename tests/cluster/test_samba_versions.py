@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""With each version of Samba, recoveries end while clients open one leased and locked file on all nodes."""
+
+from __future__ import annotations
+
+import select
+import time
+from contextlib import closing
+
+import pytest
+
+from benchmarks.views import Pipe
+from ctdbpy.lab.stack import Stack, StackSpec
+from ctdbpy.lab.stack.images import RELEASES
+
+# The first run downloads a Debian, and builds the package for it.
+pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
+
+RECOVERIES = 200
+POWER_LOSSES = 20
+#: Clients that get no further in this time hang. A deadlock that a timeout ends counts as one, too.
+HANG_S = 30.0
+
+
+def _assert_all_clients_go_on(stack, opener, after):
+    since_s = time.monotonic()
+    waiting = set(stack.addresses)
+    while waiting:
+        left_s = since_s + HANG_S - time.monotonic()
+        assert left_s > 0 and select.select([opener], [], [], left_s)[0], f"{waiting} hang after {after}"
+        lines = [line.split() for line in opener.read()]
+        assert not opener.has_ended, opener.log.read_text()
+        waiting -= {address for address, began_s in lines if float(began_s) > since_s}
+
+
+def _logs(stack):
+    return "".join(stack.cluster.log(host).read_text() for host in stack.lab.nodes)
+
+
+@pytest.mark.parametrize("samba", RELEASES)
+def test_no_recovery_hangs_while_clients_open_one_file(samba):
+    with Stack(StackSpec(3, samba), "ctdbpy") as stack:
+        argv = ["-m", "tests.cluster.opener", stack.share, *stack.addresses]
+        with closing(Pipe(stack.lab, "c0", argv, "opener.log")) as opener:
+            _assert_all_clients_go_on(stack, opener, "their start")
+            before = _logs(stack).count("recovery done")
+            for number in range(RECOVERIES):
+                stack.lab.run(stack.lab.nodes[number % 3], ["ctdb", "recover"], timeout_s=HANG_S)
+                _assert_all_clients_go_on(stack, opener, f"recovery {number + 1}")
+            assert _logs(stack).count("recovery done") >= before + RECOVERIES
+
+            for number in range(POWER_LOSSES):
+                leader = stack.cluster.leader("n0")
+                members = [host for host in stack.lab.nodes if host != leader]
+                victim = members[number % 4 // 2] if number % 2 else leader
+                stack.lab.power_off(victim)
+                _assert_all_clients_go_on(stack, opener, f"power loss {number + 1}, of {victim}")
+                stack.boot(victim)
+                stack.wait_serving()
+                _assert_all_clients_go_on(stack, opener, f"the return of {victim}")
+        assert "cannot freeze" not in _logs(stack), "no freeze has waited 5 s"
