@@ -36,12 +36,12 @@ def test_commands_of_dev_exist(path: Path) -> None:
 def test_commands_and_options_of_the_lab_and_the_demo_exist(path: Path) -> None:
     text = tree.text(path)
     lab = tree.text(Path("ctdbpy/lab/__main__.py"))
-    demo = tree.text(DEMO / "__main__.py")
+    demo = tree.text(DEMO / "__main__.py") + tree.text(Path("ctdbpy/lab/stack/spec.py"))
     for command in re.findall(r"\./dev lab ([a-z][\w-]*)", text):
         assert f'"{command}"' in lab, command
     for flavour in re.findall(r"--flavour (\w+)", text):
         assert f'"{flavour}"' in tree.text(Path("ctdbpy/lab/services.py")), flavour
-    for options in re.findall(r"\./dev demo((?: +--[\w-]+(?: \d+)?)+)", text):
+    for options in re.findall(r"\./dev demo((?: +--[\w-]+(?: \w[\w.-]*)?)+)", text):
         for option in re.findall(r"--[\w-]+", options):
             assert f'"{option}"' in demo, option
 
