@@ -23,21 +23,28 @@ GRACE_S = 5.0
 
 _PRIVILEGED = {"cluster", "interop"}
 
-hypothesis.settings.register_profile("ctdbpy", deadline=None, print_blob=True)
-if not os.environ.get("CI"):
-    hypothesis.settings.load_profile("ctdbpy")
-else:
-    # On a build server Hypothesis has a fixed seed. But it also draws the constants of all loaded modules, so
-    # a change anywhere in the tree would give each property other examples.
-    providers._get_local_constants = Constants
+hypothesis.settings.register_profile(
+    "random", hypothesis.settings.get_profile("default"), deadline=None, print_blob=True
+)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Mark the run, and turn the first signal into an orderly end of the session."""
+    _choose_examples(is_random=config.getoption("--long"))
     os.environ.setdefault(leftovers.MARK_VARIABLE, f"{os.getpid()}")
     # ./dev runs us in the background of a shell, where SIGINT is ignored at the start.
     signal.signal(signal.SIGINT, _stop)
     signal.signal(signal.SIGTERM, _stop)
+
+
+def _choose_examples(*, is_random: bool) -> None:
+    """Give property tests the same examples in every run, or new ones with --long."""
+    # Hypothesis's profile "ci" has a fixed seed, no database of earlier examples, and no deadline.
+    hypothesis.settings.load_profile("random" if is_random else "ci")
+    if not is_random:
+        # It also draws the constants of all loaded modules, so a change anywhere in the tree would give each
+        # property other examples.
+        providers._get_local_constants = Constants
 
 
 def pytest_unconfigure() -> None:
@@ -58,7 +65,7 @@ def _still_stopping(_signum: int, _frame: FrameType | None) -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--long", action="store_true", help="also slow tests, and all seeds of campaigns")
+    parser.addoption("--long", action="store_true", help="also slow tests, all seeds, and random examples")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

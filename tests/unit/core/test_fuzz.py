@@ -49,7 +49,7 @@ DB_IDS = tuple(db_id_of(name) for name in NAMES)
 #: Answered only once recovery is over, or when a worker dies: these may have no reply.
 SLOW = {Control.DB_ATTACH, Control.DB_ATTACH_PERSISTENT, Control.DB_ATTACH_REPLICATED, Control.TRANS3_COMMIT}
 #: Answered when other processes of the host have answered, which are not here.
-ASKING = {Control.GET_SCRIPTS, Control.CHECK_FENCE}
+ASKING = {Control.GET_SCRIPTS, Control.CHECK_FENCE, Control.CONFIGURE}
 #: Seconds for which a control may wait for news before it is answered.
 WAITS_S: dict[int, float] = {Control.GET_EVENTS: 10.0}
 #: GET_EVENTS for an event that never comes.
@@ -131,6 +131,7 @@ def test_any_controls_of_a_client_are_answered_once(steps: list[tuple[tuple[int,
 @settings(max_examples=150)
 @given(st.lists(fitting(), max_size=12))
 @example([NO_NEWS])
+@example([(Control.CONFIGURE, bytes(8))])
 def test_any_controls_of_a_node_are_answered_once(steps: list[tuple[int, bytes]]) -> None:
     harness = Harness(several_nodes(3))
     harness.give(LinkUp(1))
