@@ -21,7 +21,7 @@ Action = Callable[[Stack, str], object]
 class Fault:
     """A row of the table.
 
-    A fault with `seconds` ends after that time, and the measurement goes on until the cluster is whole again.
+    A fault with an `end` lasts for `seconds`, and the measurement goes on until the cluster is whole again.
     One without lasts for the whole measurement, so the node's return is no part of it.
     """
 
@@ -29,18 +29,18 @@ class Fault:
     text: str
     hits: Literal["member", "leader", "all"]
     begin: Action
-    end: Action
-    seconds: float | None = None
+    end: Action | None = None
+    seconds: float = 0.0
     needs_domain: bool = False
 
     @property
     def key(self) -> str:
         """The row's name on the command line."""
-        return self.name if self.seconds is None else f"{self.name}:{self.seconds:g}"
+        return self.name if self.end is None else f"{self.name}:{self.seconds:g}"
 
     @property
     def title(self) -> str:
-        return self.text if self.seconds is None else f"{self.text} for {self.seconds:g} s"
+        return self.text if self.end is None else f"{self.text} for {self.seconds:g} s"
 
     def fits(self, spec: StackSpec) -> bool:
         return spec.domain or not self.needs_domain
@@ -62,8 +62,9 @@ def _on_controller(action: Callable[[Lab, str], None]) -> Action:
     return lambda stack, _node: action(stack.lab, CONTROLLER)
 
 
-def _command(*, ctdbpy: str, debian: str) -> Action:
-    return lambda stack, node: stack.lab.shell(node, debian if stack.cluster.flavour == "debian" else ctdbpy)
+def _drain(stack: Stack, node: str) -> None:
+    commands = {"debian": "ctdb disable; ctdb stop", "ctdbpy": "ctdbctl node drain --yes"}
+    stack.lab.shell(node, commands[stack.cluster.flavour])
 
 
 def _kill_smbd(stack: Stack, node: str) -> None:
@@ -97,16 +98,10 @@ _SILENT: Final = Fault(
     "silent", "private network silent", "all", _on_all_nodes(_silence_private), _on_all_nodes(Lab.mend), 1
 )
 STANDARD: Final = (
-    Fault("power", "a member loses power", "member", _on_node(Lab.power_off), Stack.boot),
-    Fault("power-leader", "the leader loses power", "leader", _on_node(Lab.power_off), Stack.boot),
-    Fault("smbd", "smbd killed", "member", _kill_smbd, lambda stack, node: stack.samba.start(node)),
-    Fault(
-        "drain",
-        "a member is drained",
-        "member",
-        _command(ctdbpy="ctdbctl node drain --yes", debian="ctdb disable; ctdb stop"),
-        _command(ctdbpy="ctdbctl node resume", debian="ctdb continue; ctdb enable"),
-    ),
+    Fault("power", "a member loses power", "member", _on_node(Lab.power_off)),
+    Fault("power-leader", "the leader loses power", "leader", _on_node(Lab.power_off)),
+    Fault("smbd", "smbd killed", "member", _kill_smbd),
+    Fault("drain", "a member is drained", "member", _drain),
     _SILENT,
     replace(_SILENT, seconds=4),
     Fault("pause", "a member paused", "member", _on_node(Lab.freeze), _on_node(Lab.thaw), 2),
@@ -142,7 +137,7 @@ def chosen(word: str) -> list[Fault]:
         raise ValueError(f"there is no fault '{name}'")
     if not colon:
         return named
-    if named[0].seconds is None:
+    if named[0].end is None:
         raise ValueError(f"the fault '{name}' has no length")
     try:
         seconds = float(length)

@@ -48,43 +48,22 @@ class Column:
     def result(self, fault: Fault) -> trial.Result | None:
         return table.load(self._directory / fault.key / "result.json")
 
-    def measure(self, rows: Sequence[Fault]) -> None:
-        """Measure these faults one after the other. A stack that does not recover from one is built again."""
-        left = list(rows)
-        while left:
-            with Stack(self._spec, self._flavour, tunables=self._tunables) as stack:
-                while left:
-                    fault = left.pop(0)
-                    node = self._measure(stack, fault)
-                    if left and not self._repair(stack, fault, node):
-                        break
-
-    def _measure(self, stack: Stack, fault: Fault) -> str:
+    def measure(self, fault: Fault) -> None:
+        """Measure a fault on a new stack. An earlier fault would change the result: daemons remember them."""
         kept = self._directory / fault.key
         shutil.rmtree(kept, ignore_errors=True)
         kept.mkdir(parents=True)
-        try:
-            result, node = trial.measure(stack, fault)
-        finally:
-            for host in stack.lab.nodes:
-                shutil.copy(stack.cluster.log(host), kept / f"{host}.log")
+        with Stack(self._spec, self._flavour, tunables=self._tunables) as stack:
+            try:
+                result = trial.measure(stack, fault)
+            finally:
+                for host in stack.lab.nodes:
+                    shutil.copy(stack.cluster.log(host), kept / f"{host}.log")
         table.save(kept / "result.json", result)
         outcomes = [outcome for outcome in (result.hit, result.bystanders) if outcome]
         self._say(f"{fault.title}: {'; bystanders: '.join(map(table.cell, outcomes))}")
         for error in sorted({error for outcome in outcomes for error in outcome.errors}):
             self._say(f"    {error}")
-        return node
-
-    def _repair(self, stack: Stack, fault: Fault, node: str) -> bool:
-        try:
-            if fault.seconds is None:
-                fault.end(stack, node)
-            stack.storage.wait_healthy()
-            stack.wait_serving()
-        except LabError as error:
-            self._say(f"the stack does not recover from '{fault.key}', and is built again: {error}")
-            return False
-        return True
 
     def _say(self, text: str) -> None:
         print(f"{self._spec}; {_DAEMONS[self._flavour]}: {text}", file=sys.stderr, flush=True)
@@ -123,7 +102,9 @@ def _compare(wanted: StackSpec, rows: Sequence[Fault], given: argparse.Namespace
     }
     for flavour, column in columns.items():
         is_kept = flavour in {"none": (), "debian": ("debian",), "all": FLAVOURS}[given.keep]
-        column.measure([fault for fault in rows if not (is_kept and column.result(fault))])
+        for fault in rows:
+            if not (is_kept and column.result(fault)):
+                column.measure(fault)
 
     def result(flavour: str, fault: Fault) -> trial.Result | None:
         return columns[flavour].result(fault) if flavour in columns else None

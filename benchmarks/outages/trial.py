@@ -6,7 +6,6 @@ from __future__ import annotations
 import json
 import threading
 import time
-import uuid
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -51,20 +50,13 @@ class Result:
     bystanders: Outcome | None
 
 
-def measure(stack: Stack, fault: Fault) -> tuple[Result, str]:
-    """Run one fault on a stack that serves. Returns the result, and the node that was hit.
-
-    A fault without a length has not been ended then. Raises `LabError` if the clients cannot work before the
-    fault.
-    """
+def measure(stack: Stack, fault: Fault) -> Result:
+    """Run one fault on a stack that serves. Raises `LabError` if the clients cannot work before it."""
     leader = stack.cluster.leader(stack.lab.nodes[0])
     node = leader if fault.hits == "leader" else [each for each in stack.lab.nodes if each != leader][-1]
     hit_addresses = stack.addresses if fault.hits == "all" else stack.holders()[node]
-    run = uuid.uuid4().hex[:8]
     files = {
-        f"{run}-{address}-{number}": address
-        for address in stack.addresses
-        for number in range(CLIENTS_PER_ADDRESS)
+        f"{address}-{number}": address for address in stack.addresses for number in range(CLIENTS_PER_ADDRESS)
     }
     with closing(_Clients(stack, files)) as clients:
         if not clients.wait_calm(_WARM_UP_S):
@@ -73,18 +65,19 @@ def measure(stack: Stack, fault: Fault) -> tuple[Result, str]:
             )
         began_s = time.monotonic()
         fault.begin(stack, node)
-        if fault.seconds is not None:
+        if fault.end is None:
+            clients.wait_calm(CALM_S)
+        else:
             clients.work_for(fault.seconds)
             fault.end(stack, node)
-        # Clients may lose their sessions once more when the addresses return to their nodes.
-        is_whole = (lambda: True) if fault.seconds is None else stack.is_spread
-        clients.wait_calm(CALM_S, is_whole)
+            # Clients may lose their sessions once more when the addresses return to their nodes.
+            clients.wait_calm(CALM_S, stack.is_spread)
         records = clients.finish()
     reader = next(each for each in stack.lab.nodes if each != node)
-    stored = {path.name: path.read_bytes() for path in stack.copy_out(reader, f"{run}-*").iterdir()}
+    stored = {path.name: path.read_bytes() for path in stack.copy_out(reader).iterdir()}
     hit = [record for record in records if files[record.file] in hit_addresses]
     others = [record for record in records if files[record.file] not in hit_addresses]
-    return Result(sum_up(hit, stored, began_s), sum_up(others, stored, began_s) if others else None), node
+    return Result(sum_up(hit, stored, began_s), sum_up(others, stored, began_s) if others else None)
 
 
 def sum_up(records: Sequence[Record], stored: Mapping[str, bytes], began_s: float) -> Outcome:

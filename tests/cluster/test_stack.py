@@ -69,17 +69,20 @@ def test_lab_up_takes_the_options_of_a_stack(request):
     assert lab.shell("n0", "python3 -c 'import impacket; print(impacket.__file__)'").startswith("/usr/lib/")
 
 
-def test_the_benchmark_sees_what_a_fault_does_to_clients():
+def _measure(row):
+    (fault,) = faults.chosen(row)
     with Stack(StackSpec(3, "4.22"), "ctdbpy") as stack:
-        (stall,) = faults.chosen("stall:3")
-        result, _node = trial.measure(stack, stall)
-        assert result.bystanders is None
-        assert result.hit.wait_s > 2.5
-        assert (result.hit.sessions_lost, result.hit.errors, result.hit.writes_lost) == (0, [], 0)
+        return trial.measure(stack, fault)
 
-        (power,) = faults.chosen("power")
-        result, node = trial.measure(stack, power)
-        assert stack.lab.power(node) == "off"
-        assert result.bystanders is not None
-        assert (result.hit.sessions_lost, result.bystanders.sessions_lost) == (trial.CLIENTS_PER_ADDRESS, 0)
-        assert (result.hit.writes_lost, result.bystanders.writes_lost) == (0, 0)
+
+def test_the_benchmark_sees_that_a_short_stall_only_makes_clients_wait():
+    result = _measure("stall:3")
+    assert result.bystanders is None
+    assert result.hit.wait_s > 2.5
+    assert (result.hit.sessions_lost, result.hit.errors, result.hit.writes_lost) == (0, [], 0)
+
+
+def test_the_benchmark_tells_the_clients_of_a_lost_node_from_bystanders():
+    result = _measure("power")
+    assert (result.hit.sessions_lost, result.bystanders.sessions_lost) == (trial.CLIENTS_PER_ADDRESS, 0)
+    assert (result.hit.writes_lost, result.bystanders.writes_lost) == (0, 0)

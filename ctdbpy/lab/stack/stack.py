@@ -77,7 +77,6 @@ class Stack:
             priority=True,
             secure=flavour == "ctdbpy",
         )
-        self.samba = Samba(self.lab)
         self._domain = Domain(self.lab) if spec.domain else None
 
     @property
@@ -122,7 +121,7 @@ class Stack:
             self._domain.join(first, NAME, self.addresses)
             self._on_all_nodes(lambda host: self.cluster.enable_script(host, "49.winbind"))
         else:
-            self.samba.add_user(USER, PASSWORD)
+            Samba(self.lab).add_user(USER, PASSWORD)
         self._on_all_nodes(lambda host: self.cluster.enable_script(host, "50.samba"))
         self.lab.wait_for(first, f"chown {shlex.quote(self.user)} /cluster/{self.share}")
         self.wait_serving()
@@ -133,10 +132,10 @@ class Stack:
         self.storage.mount(host)
         self.cluster.start(host)
 
-    def copy_out(self, host: str, pattern: str = "*") -> Path:
-        """Return a directory with copies of the matching files in the share, as a node reads them."""
+    def copy_out(self, host: str) -> Path:
+        """Return a directory with a copy of the share, as a node reads them."""
         copy = self.lab.shell(host, "mktemp -d").strip()
-        self.lab.shell(host, f"cp -R /cluster/{self.share}/{pattern} {copy}", timeout_s=_COPY_TIMEOUT_S)
+        self.lab.shell(host, f"cp -R /cluster/{self.share}/. {copy}", timeout_s=_COPY_TIMEOUT_S)
         return self.lab.path(host, copy)
 
     def holders(self) -> dict[str, list[str]]:
