@@ -31,4 +31,5 @@ def test_after_a_pause_of_its_host_the_other_databases_thaw_and_keep_their_recor
     world.run(6.0)
 
     assert needed.thaws == 1 and not needed.is_frozen
-    assert node.records.tdb(db_id_of(NEEDED)).fetch(b"key")[RecordHeader.SIZE :] == b"value"
+    record = node.records.tdb(db_id_of(NEEDED)).fetch(b"key")
+    assert record is not None and record[RecordHeader.SIZE :] == b"value"
