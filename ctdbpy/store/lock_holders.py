@@ -14,7 +14,6 @@ import mmap
 import os
 import struct
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Final
 
 from ctdbpy.store.chains import HEADER_BYTES, mutex_bytes
@@ -88,9 +87,15 @@ def _fcntl_owners(descriptor: int) -> Iterator[int]:
 
 def _process_of(thread_id: int) -> LockHolder:
     try:
-        lines = Path(f"/proc/{thread_id}/status").read_bytes().splitlines()
+        lines = _read(f"/proc/{thread_id}/status").splitlines()
         pid = next(int(line.split()[1]) for line in lines if line.startswith(b"Tgid:"))
-        name = Path(f"/proc/{pid}/comm").read_bytes().decode("ascii", "replace").strip()
+        name = _read(f"/proc/{pid}/comm").decode("ascii", "replace").strip()
     except OSError:
         return LockHolder(thread_id, "")
     return LockHolder(pid, "".join(each if each.isascii() and each.isprintable() else "?" for each in name))
+
+
+def _read(path: str) -> bytes:
+    # Without pathlib, which would make the start of the fork server slower.
+    with open(path, "rb") as file:
+        return file.read()

@@ -19,7 +19,6 @@ import socket
 import sys
 import time
 from collections import deque
-from dataclasses import dataclass
 from typing import NoReturn
 
 from ctdbpy.errors import ProtocolError, StoreError
@@ -30,6 +29,7 @@ from ctdbpy.store.lock_holders import find_holders
 from ctdbpy.store.sessions import Session, status_of
 from ctdbpy.store.tdb import SEQNUM, Tdb
 from ctdbpy.store.waiter import from_daemon
+from ctdbpy.values import immutable
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
 # Bytes of requests that may wait here. More stays in the socket, so that the daemon
@@ -41,7 +41,7 @@ class Stopped(Exception):
     """The job was stopped by STOP."""
 
 
-@dataclass(slots=True)
+@immutable
 class Freezing:
     """A FREEZE that waits for its locks, and later jobs for the same database."""
 
@@ -49,8 +49,6 @@ class Freezing:
     holder: Holder
     session: Session
     held: deque[Request]
-    #: When the daemon is told next which processes hold the locks.
-    report_s: float
 
 
 class Poll:
@@ -127,6 +125,8 @@ class Worker:
         self._shared: Holder | None = None
         self._frozen: dict[str, Holder] = {}
         self._freezing: dict[str, Freezing] = {}
+        #: By path: when the daemon is told next which processes a FREEZE waits for.
+        self._reports_s: dict[str, float] = {}
 
     def run(self) -> None:
         """Work until the daemon closes the socket (EOFError) or a frozen database is lost (StoreError)."""
@@ -160,16 +160,16 @@ class Worker:
         self._report()
 
     def _until_report_s(self) -> float | None:
-        first_s = min((each.report_s for each in self._freezing.values()), default=None)
-        return None if first_s is None else max(first_s - time.monotonic(), 0.0)
+        due_s = [self._reports_s[path] for path in self._freezing]
+        return max(min(due_s) - time.monotonic(), 0.0) if due_s else None
 
     def _report(self) -> None:
         """Tell the daemon which processes hold the locks that a FREEZE has been waiting for."""
-        for freezing in self._freezing.values():
-            if time.monotonic() >= freezing.report_s:
+        for path, freezing in self._freezing.items():
+            if time.monotonic() >= self._reports_s[path]:
                 holders = find_holders(freezing.session.tdb, freezing.holder.pid)
                 self._connection.sendall(Answer(freezing.job_id, 0, False, holders.pack()).pack())
-                freezing.report_s = time.monotonic() + REPORT_INTERVAL_S
+                self._reports_s[path] = time.monotonic() + REPORT_INTERVAL_S
 
     def _answer(self, request: Request) -> None:
         status, data = 0, b""
@@ -228,8 +228,8 @@ class Worker:
             return False
         holder = self._start_holder([session])
         holder.begin_lock(session.tdb)
-        report_s = time.monotonic() + REPORT_INTERVAL_S
-        self._freezing[path] = Freezing(request.job_id, holder, session, deque(), report_s)
+        self._reports_s[path] = time.monotonic() + REPORT_INTERVAL_S
+        self._freezing[path] = Freezing(request.job_id, holder, session, deque())
         self._poll.running = None
         return True
 
