@@ -46,10 +46,12 @@ RELEASES: Final = {
 }
 
 _TREE: Final = Path(__file__).resolve().parents[3]
-#: What every node has. Debian's event scripts need ethtool, and `service` from init-system-helpers.
+#: What every node has. Debian's event scripts need the last three, although its ctdb does not depend on all.
+#: Without iptables, clients reconnect to an address that is leaving, and then wait for their timeout.
 _BASICS: Final = (
     *("samba", "samba-vfs-modules", "smbclient", "tdb-tools"),
-    *("iproute2", "iputils-ping", "nftables", "procps", "psmisc", "ethtool", "init-system-helpers"),
+    *("iproute2", "iputils-ping", "nftables", "procps", "psmisc"),
+    *("ethtool", "iptables", "init-system-helpers"),
 )
 #: The Debian package is made of these, apart from its documents.
 _PRODUCT: Final = ("ctdbpy", "eventscripts", "etc", "packaging/build", "packaging/debian", "pyproject.toml")
