@@ -7,6 +7,7 @@ import re
 import shutil
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -161,11 +162,24 @@ def test_a_leader_that_stops_hands_the_lock_over(trio: Stand) -> None:
     assert trio.wait_one_cluster(trio.lab.nodes) != old
 
 
+@contextmanager
+def only_the_leader_checks(trio: Stand, leader: str) -> Iterator[None]:
+    """Keep the other nodes from the lock file. If one found it free first, the leader would retake it."""
+    for host in others(trio, leader):
+        trio.lab.shell(host, "mount --bind -o ro /cluster/.ctdb /cluster/.ctdb")
+    try:
+        yield
+    finally:
+        for host in others(trio, leader):
+            trio.lab.shell(host, "umount --lazy /cluster/.ctdb")
+
+
 def test_after_the_lock_file_is_removed_there_is_one_cluster_again(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     before = trio.generation(old)
-    (trio.directory / "lock").unlink()
-    trio.wait_logged(old, r"cluster lock '/cluster/\.ctdb/lock' is lost: cannot open lock file")
+    with only_the_leader_checks(trio, old):
+        (trio.directory / "lock").unlink()
+        trio.wait_logged(old, r"cluster lock '/cluster/\.ctdb/lock' is lost: cannot open lock file")
     wait_until("a recovery", lambda: trio.generation(old) != before, timeout_s=LIMIT_S)
     trio.wait_one_cluster(trio.lab.nodes)
 
@@ -175,8 +189,9 @@ def test_after_the_lock_file_is_replaced_there_is_one_cluster_again(trio: Stand)
     before = trio.generation(old)
     fresh = trio.directory / "fresh"
     fresh.touch()
-    fresh.rename(trio.directory / "lock")
-    trio.wait_logged(old, r"is lost: .* is another file now")
+    with only_the_leader_checks(trio, old):
+        fresh.rename(trio.directory / "lock")
+        trio.wait_logged(old, r"is lost: .* is another file now")
     wait_until("a recovery", lambda: trio.generation(old) != before, timeout_s=LIMIT_S)
     trio.wait_one_cluster(trio.lab.nodes)
 

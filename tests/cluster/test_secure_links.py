@@ -68,7 +68,7 @@ def test_a_running_cluster_becomes_secure_while_clients_write(lab: Lab) -> None:
     assert any("cluster key make" in note for note in before["notes"])
     assert links(lab, "n0") == ["plain", "plain"]
     run = Run(cluster, "moving.tdb", keys=5)
-    run.start_everywhere(2, 100_000)
+    run.start_everywhere(2, 100_000_000)
     run.wait_for_changes(300)
 
     # The key comes to one node after the other.
