@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Deliberate mistakes: the checker that is responsible for each must notice it.
 
-`./dev mutants` tries them all and prints a table. To add one, write a function in `mistakes.py`, and
+`./dev mutants` tries them all, and the reverted fixes. To add one, write a function in `mistakes.py`, and
 a row in `TABLE` with the faults that expose the mistake and the checkers that may notice it.
 """
 
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
@@ -18,6 +17,7 @@ from ctdbpy.sim import runs
 from ctdbpy.sim.checkers import Violation
 from ctdbpy.sim.runs import run
 from tests.simulation import mistakes, site_mistakes
+from tests.simulation.reverted_fixes import FIXES
 
 SEEDS = 30
 #: The faults in each run of a long campaign.
@@ -375,22 +375,34 @@ TABLE: tuple[Mutant, ...] = (
 )
 
 
-def main() -> int:
-    """Try every mutant. Returns 1 if a checker misses one."""
-    alive = 0
-    print(f"{'mistake':44} {'noticed by':18} {'seed':>6} {'s':>5}")
-    for mutant in TABLE:
-        began_s = time.monotonic()
+def main(words: list[str]) -> int:
+    """Try the mutants whose name has one of these words, or all. Returns 1 if one survives."""
+
+    def is_wanted(name: str) -> bool:
+        return not words or any(word in name for word in words)
+
+    mutants = [mutant for mutant in TABLE if is_wanted(mutant.name)]
+    fixes = [fix for fix in FIXES if is_wanted(fix.name)]
+    if not mutants and not fixes:
+        print(f"cannot find a mutant whose name has one of: {', '.join(words)}", file=sys.stderr)
+        return 2
+    survivors = 0
+    for mutant in mutants:
         verdict = hunt(mutant)
-        took_s = time.monotonic() - began_s
-        noticed = verdict.checker if verdict.is_killed else f"{verdict.checker or 'nobody'} (LIVES)"
-        print(f"{mutant.name:44} {noticed:18} {verdict.seed:6} {took_s:5.1f}", flush=True)
-        if not verdict.is_killed:
-            alive += 1
-            print(f"    should be noticed by {' or '.join(mutant.checkers)}: {verdict.text}")
-    print(f"{len(TABLE)} mistakes, {alive} not noticed as they should be")
-    return 1 if alive else 0
+        if verdict.is_killed:
+            print(f"caught    {mutant.name}: by {verdict.checker}, seed {verdict.seed}", flush=True)
+        else:
+            survivors += 1
+            print(f"SURVIVES  {mutant.name}: {' or '.join(mutant.checkers)} should notice: {verdict.text}")
+    for fix in fixes:
+        if why := fix.survives():
+            survivors += 1
+            print(f"SURVIVES  {fix.name}: {fix.test} should fail\n{why}", flush=True)
+        else:
+            print(f"caught    {fix.name}: by {fix.test}", flush=True)
+    print(f"{len(mutants)} deliberate mistakes and {len(fixes)} reverted fixes; {survivors} survive")
+    return 1 if survivors else 0
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

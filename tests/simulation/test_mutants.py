@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Every checker notices a deliberate mistake."""
+"""Every checker notices a deliberate mistake, and a test notices each reverted fix."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ import pytest
 
 from ctdbpy.sim.cluster import Cluster
 from tests.simulation.mutants import TABLE, Mutant, hunt
+from tests.simulation.reverted_fixes import FIXES, ROOT, RevertedFix
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mutant", TABLE, ids=lambda mutant: mutant.name.replace(" ", "-"))
 def test_a_mistake_is_noticed(mutant: Mutant) -> None:
     verdict = hunt(mutant)
@@ -18,3 +20,18 @@ def test_a_mistake_is_noticed(mutant: Mutant) -> None:
 def test_every_checker_has_a_mistake_to_notice() -> None:
     first = {mutant.checkers[0] for mutant in TABLE}
     assert {checker.name for checker in Cluster(1, remote=1).checkers} <= first
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1500)
+@pytest.mark.parametrize("fix", FIXES, ids=lambda fix: fix.name)
+def test_a_reverted_fix_is_noticed(fix: RevertedFix) -> None:
+    assert not fix.survives()
+
+
+@pytest.mark.parametrize("fix", FIXES, ids=lambda fix: fix.name)
+def test_a_reverted_fix_still_fits_the_code_and_names_a_test(fix: RevertedFix) -> None:
+    applied = fix.apply(ROOT, "--dry-run")
+    assert applied.returncode == 0, applied.stdout
+    path, name = fix.test.partition("[")[0].split("::")
+    assert f"def {name}(" in (ROOT / path).read_text(encoding="utf-8")

@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Fixes of faults that campaigns have found, taken back one at a time: a named test must then fail.
+
+A seed means something else after each change of the core, so it guards nothing for long. Each file in
+`patches/` is a patch that brings one fault back. Its header names the test that has to notice.
+"""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[2]
+_COMPILED = (".pyx", ".pxd", ".h", ".hpp")
+_TIMEOUT_S = 1200
+
+
+@dataclass(frozen=True, slots=True)
+class RevertedFix:
+    """A patch file. Its header has a line `Caught-by: tests/...py::test_...`."""
+
+    path: Path
+
+    @property
+    def name(self) -> str:
+        return self.path.stem
+
+    @property
+    def test(self) -> str:
+        (test,) = self._lines_after("Caught-by: ")
+        return test
+
+    def apply(self, tree: Path, *options: str) -> subprocess.CompletedProcess[str]:
+        command = ["patch", "--strip=1", "--force", "--fuzz=0", "--no-backup-if-mismatch", *options]
+        return _run([*command, "--input", str(self.path)], tree)
+
+    def survives(self) -> str:
+        """Run the test in a patched copy of the tree. Returns why it did not fail, or "" if it did."""
+        with tempfile.TemporaryDirectory(prefix="ctdbpy-mutant-") as directory:
+            tree = Path(directory)
+            _copy_tree(tree)
+            if (applied := self.apply(tree)).returncode:
+                return f"the patch does not apply:\n{applied.stdout}"
+            if any(name.endswith(_COMPILED) for name in self._lines_after("+++ ")):
+                built = _run([sys.executable, "setup.py", "-q", "build_ext", "--inplace"], tree)
+                if built.returncode:
+                    return f"the patched tree does not compile:\n{built.stdout}"
+            ran = _run([sys.executable, "-m", "pytest", "-q", "--exitfirst", "--long", self.test], tree)
+        return "" if ran.returncode == pytest.ExitCode.TESTS_FAILED else ran.stdout
+
+    def _lines_after(self, prefix: str) -> list[str]:
+        lines = self.path.read_text(encoding="utf-8").splitlines()
+        return [line.removeprefix(prefix).strip() for line in lines if line.startswith(prefix)]
+
+
+def _copy_tree(to: Path) -> None:
+    """Copy with the files' times, so that only what a patch changes is compiled again."""
+    for name in ("ctdbpy", "tests", "build"):
+        if (ROOT / name).exists():
+            shutil.copytree(ROOT / name, to / name, symlinks=True, ignore=shutil.ignore_patterns("deb"))
+    for name in ("pyproject.toml", "setup.py", "README.md", "COPYING"):
+        shutil.copy2(ROOT / name, to)
+
+
+def _run(command: list[str], tree: Path) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        command,
+        cwd=tree,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=_TIMEOUT_S,
+        check=False,
+    )
+
+
+FIXES = tuple(RevertedFix(path) for path in sorted(Path(__file__).with_name("patches").glob("*.patch")))
