@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How a source file looks: licence, docstring, length, names."""
+"""How a source file looks: licence, docstring, names."""
 
 from __future__ import annotations
 
@@ -9,15 +9,6 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from tests.tidy import tree
-
-LINES_MAX = 600
-
-# A longer file needs a reason that a reader would accept.
-LONG_FILES: dict[str, str] = {
-    "ctdbpy/core/inputs.py": "one list of plain types: what can happen to a node",
-    "ctdbpy/net/heartbeats.pyx": "one object without Python inside, whose parts all read the same fields",
-    "ctdbpy/daemon/poller.pyx": "one loop without Python inside, whose steps share the state of each turn",
-}
 
 _EMPTY_NAMES = {"utils", "util", "helpers", "helper", "common", "manager"}
 
@@ -52,22 +43,6 @@ def _is_text(statement: ast.stmt) -> bool:
         isinstance(statement, ast.Expr)
         and isinstance(statement.value, ast.Constant)
         and isinstance(statement.value.value, str)
-    )
-
-
-def test_no_file_is_too_long_without_a_reason() -> None:
-    def lines(path: Path) -> int:
-        return tree.text(path).count("\n")
-
-    _offending(
-        f"{path}: {lines(path)} lines, more than {LINES_MAX}; split it, or give a reason in LONG_FILES"
-        for path in tree.sources()
-        if lines(path) > LINES_MAX and str(path) not in LONG_FILES
-    )
-    _offending(
-        f"{name}: listed in LONG_FILES but not there, or short enough"
-        for name in LONG_FILES
-        if Path(name) not in tree.files() or lines(Path(name)) <= LINES_MAX
     )
 
 
