@@ -26,6 +26,8 @@ from ctdbpy.lab.waiting import wait_until
 FLAVOURS = ("debian", "ctdbpy")
 #: The user of the demo and of stacks. A domain accepts this password, too.
 USER, PASSWORD = "clara", "Lab-Pass-1"
+#: A failure detector that waits 5 s for a heartbeat, and 30 s for a daemon that makes no progress.
+PATIENT = {"HeartbeatLimit": 50, "StallLimit": 30000}
 
 #: Debian's ctdbd uses the second directory from 4.25 on.
 _RUN_DIRECTORIES = ("/run/ctdb", "/run/samba/ctdb")
@@ -52,6 +54,8 @@ class Cluster:
     - remote: these hosts are at the site `branch`, all others at `home`. `Lab.delay` makes the distance.
     - priority: the daemons run before everything else on this machine, as they do for users. Most tests go
       without, because several clusters share a test machine.
+    - patient: a node counts as lost only after seconds of silence, so a busy machine causes no failover. For
+      tests that are not about failure detection. Debian's daemon is patient anyway.
     """
 
     def __init__(
@@ -70,6 +74,7 @@ class Cluster:
         members: int | None = None,
         environ: Mapping[str, str] | None = None,
         priority: bool = False,
+        patient: bool = False,
         secure: bool = False,
         remote: Sequence[str] = (),
     ) -> None:
@@ -89,7 +94,7 @@ class Cluster:
         self._scripts = list(scripts)
         self._options = dict(options or {})
         self._public_addresses = list(public_addresses)
-        self._tunables = dict(tunables or {})
+        self._tunables = {**(PATIENT if patient and flavour == "ctdbpy" else {}), **(tunables or {})}
         self._log_level = log_level
         self._cluster_lock = cluster_lock
         self._fencing = fencing
