@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Rules for every test run: it ends when told to, leaves no process behind, and reports each skipped test."""
+"""Rules for every test run: it has one of two tiers, ends when told to, and leaves no process behind."""
 
 from __future__ import annotations
 
@@ -65,18 +65,24 @@ def _still_stopping(_signum: int, _frame: FrameType | None) -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--long", action="store_true", help="also slow tests, all seeds, and random examples")
+    parser.addoption(
+        "--long", action="store_true", help="also slow tests, all seeds, random examples, live ctdbd"
+    )
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Tests that need root are skipped without it. On a build server that is an error."""
+    """Leave out long tests, unless they are asked for.
+
+    Tests that need root are skipped without it. On a build server that is an error.
+    """
+    if not config.getoption("--long"):
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
+        items[:] = [item for item in items if not item.get_closest_marker("long")]
     here = Path(__file__).parent
     for item in items:
         section = item.path.relative_to(here).parts[0] if item.path.is_relative_to(here) else ""
         if section in _PRIVILEGED:
             item.add_marker(pytest.mark.root)
-        if item.get_closest_marker("long") and not config.getoption("--long"):
-            item.add_marker(pytest.mark.skip(reason="takes long; give --long"))
     needing_root = [item for item in items if item.get_closest_marker("root")]
     if os.geteuid() == 0 or not needing_root:
         return
@@ -89,6 +95,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 @pytest.hookimpl(trylast=True)
 def pytest_sessionfinish(session: pytest.Session) -> None:
     """Runs after the last fixture: a process that is still there is an error, and is ended."""
+    if hasattr(session.config, "workerinput"):
+        return  # Other workers may still run, and have the same mark.
     mark = os.environ[leftovers.MARK_VARIABLE]
     for stubborn in leftovers.wait_gone(leftovers.find(mark), GRACE_S):
         os.close(stubborn.pidfd)
