@@ -21,6 +21,7 @@ import pytest
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 
 #: Far longer than any step here takes on a loaded machine.
@@ -244,5 +245,8 @@ def make(tmp_path: Path) -> Iterator[Cluster]:
 
 @pytest.fixture
 def daemon(make: Cluster) -> Daemon:
-    """One node's daemon, which serves."""
-    return make()[0].start()
+    """One node's daemon, which has run its `startup` event."""
+    daemon = make()[0].start()
+    with daemon.connect() as connection:
+        wait_until(lambda: connection.ask(Control.GET_RUNSTATE) == RunState.RUNNING, "the node runs")
+    return daemon
