@@ -181,7 +181,7 @@ class ClusterStage(Stage):
         super().__init__(lab)
         self.source = f"{ADDRESS}:{SHARE}"
         self.watchers: dict[str, HostProcess] = {}
-        self.cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{ADDRESS}/24"], priority=True)
+        self.cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{ADDRESS}/24"], patient=True)
         self.cluster.configure()
         for host in lab.nodes:
             self.boot(host)

@@ -75,7 +75,9 @@ class Churn:
         self.addresses = [f"10.78.{number // 100}.{254 - number % 100}" for number in range(addresses)]
         self._watch_s = WATCH_S * max(1, addresses // 100)
         public = [f"{address}/24" for address in self.addresses]
-        self.cluster = Cluster(lab, "ctdbpy", public_addresses=public, cluster_lock=False, log_level="INFO")
+        self.cluster = Cluster(
+            lab, "ctdbpy", public_addresses=public, cluster_lock=False, log_level="INFO", priority=True
+        )
         #: Present faults by name of the node.
         self.broken: dict[str, Fault] = {}
         self.outcomes: list[Outcome] = []

@@ -113,8 +113,7 @@ class NfsCluster:
             options={"CTDB_NFS_SERVER": "ganesha", **options},
             public_addresses=[f"{address}/24" for address in ADDRESSES],
             tunables={"MonitorInterval": 2},
-            # Three NFS servers and their scripts keep two processors busy: heartbeats take priority.
-            priority=True,
+            patient=True,
         )
         self.clients: list[NfsClient] = []
 

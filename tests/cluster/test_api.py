@@ -69,10 +69,10 @@ def unix(lab: Lab, host: str) -> str:
     return f"unix:{lab.path(host, '/run/ctdb/api.socket')}"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     lab = Lab(nodes=3, clients=1)
-    cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{ADDRESS}/24", "10.78.0.202/24"])
+    cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{ADDRESS}/24", "10.78.0.202/24"], patient=True)
     lab.up()
     try:
         cluster.configure()

@@ -57,7 +57,7 @@ def test_with_truenas_files_the_controller_with_the_pool_leads() -> None:
         for section, options in TRUENAS.items()
     )
     with Lab(nodes=2, clients=0) as lab:
-        cluster = Cluster(lab, "ctdbpy")
+        cluster = Cluster(lab, "ctdbpy", patient=True)
         cluster.configure()
         shell(lab, "n1", "touch /run/pool")
         for number, host in enumerate(lab.nodes, start=1):
@@ -92,7 +92,7 @@ def test_the_volume_that_glusters_hook_mounts_holds_the_cluster_lock() -> None:
     hook = GLUSTER_HOOK.read_text().replace('META="all"', 'META="ctdb"').replace("chkconfig", "true")
     with Lab(nodes=2, clients=0) as lab:
         start_gluster(lab, "ctdb")
-        cluster = Cluster(lab, "ctdbpy")
+        cluster = Cluster(lab, "ctdbpy", patient=True)
         cluster.configure()
         for host in lab.nodes:
             lab.run(host, ["bash", "-c", hook, "hook", "--volname=ctdb", "--first=yes"], timeout_s=LIMIT_S)

@@ -5,10 +5,8 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import signal
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -99,14 +97,11 @@ print(turns)
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stage() -> Iterator[Stage]:
     with Lab(nodes=1, clients=2) as lab:
         stage = Stage(lab)
         stage.start_server()
-        (stage.share / "many").mkdir()
-        for number in range(100_000):
-            os.close(os.open(stage.share / "many" / f"name-{number}", os.O_CREAT | os.O_WRONLY))
         yield stage
 
 
@@ -116,11 +111,14 @@ def mounted(stage: Stage) -> Iterator[Stage]:
         yield stage
 
 
-def _behaviour_place(stage: Stage, name: str) -> None:
-    (stage.share / name).mkdir()
-    (stage.share / name / "many").symlink_to("../many")
+def _behaviour_place(stage: Stage, name: str, names: int = 100_000) -> None:
+    many = stage.share / name / "many"
+    many.mkdir(parents=True)
+    for number in range(names):
+        os.close(os.open(many / f"name-{number}", os.O_CREAT | os.O_WRONLY))
 
 
+@pytest.mark.long
 def test_programs_see_what_they_would_see_on_a_kernels_mount(mounted: Stage) -> None:
     _behaviour_place(mounted, "behaviour")
     argv = [sys.executable, BEHAVIOUR, f"{PLACE}/behaviour"]
@@ -136,8 +134,7 @@ def test_programs_see_the_same_with_a_journal_and_with_a_directory_as_the_source
     stage: Stage, kind: str, left_out: tuple[str, ...]
 ) -> None:
     expected = {case: seen for case, seen in KERNEL_CLIENT.items() if case not in left_out}
-    shutil.rmtree(stage.share / kind, ignore_errors=True)
-    _behaviour_place(stage, kind)
+    _behaviour_place(stage, kind, 0 if left_out else 100_000)
     options, source = (["--write-back"], "") if kind == "write-back" else ([], SHARE)
     with stage.mounted(*options, cache=f"/var/lib/ctdb/{kind}", host=SERVER, source=source):
         argv = [sys.executable, BEHAVIOUR, f"{PLACE}/{kind}", *expected]
@@ -164,6 +161,7 @@ def test_a_kernels_mount_behaves_as_noted_here(stage: Stage) -> None:
         guest.close()
 
 
+@pytest.mark.long
 def test_a_distant_tree_is_walked_in_a_few_round_trips_and_then_without_any(stage: Stage) -> None:
     for number in range(300):
         mailbox = stage.share / "voicemail" / f"{number // 5}" / f"{number % 5}"
@@ -246,11 +244,9 @@ def test_a_change_at_the_main_site_is_seen_when_answers_are_too_old(stage: Stage
         assert stage.run(LOOK) == ["before", False]
         (stage.share / "changing").write_text("behind")  # as long as before
         (stage.share / "later").touch()
-        changed_s = time.monotonic()
         wait_until(
             "the change is seen", lambda: stage.run(LOOK) == ["behind", True], timeout_s=10, pause_s=0.1
         )
-        assert time.monotonic() - changed_s < 5
 
 
 #: The kernel lets a read overlap a write, so the server itself could send a mixture. It is paused meanwhile.

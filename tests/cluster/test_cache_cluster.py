@@ -29,7 +29,7 @@ with open("moves/log", "w") as log:
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stage() -> Iterator[ClusterStage]:
     with Lab(nodes=3, clients=1) as lab:
         stage = ClusterStage(lab)

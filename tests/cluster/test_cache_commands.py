@@ -22,7 +22,7 @@ print(json.dumps(urllib.request.urlopen("http://127.0.0.1:9726/metrics").read().
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stage() -> Iterator[Stage]:
     with Lab(nodes=1, clients=1) as lab:
         stage = Stage(lab)

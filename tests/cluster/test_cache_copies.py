@@ -26,7 +26,7 @@ add rule inet loss in tcp dport 2049 meta length > 120 limit rate 1/day burst 1 
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stage() -> Iterator[Stage]:
     with Lab(nodes=1, clients=1) as lab:
         for number, host in enumerate((SERVER, OFFICE), 1):

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
 AS_USER = "setpriv --reuid 1234 --regid 1234 --clear-groups sh -ec"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stage() -> Iterator[Stage]:
     with Lab(nodes=1, clients=1) as lab:
         stage = Stage(lab)

@@ -53,7 +53,7 @@ for _ in range(50):
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stage() -> Iterator[Stage]:
     with Lab(nodes=1, clients=2) as lab:
         stage = Stage(lab)

@@ -38,7 +38,7 @@ with open("target"):
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stage() -> Iterator[Stage]:
     with Lab(nodes=1, clients=1) as lab:
         stage = Stage(lab)

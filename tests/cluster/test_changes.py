@@ -76,10 +76,10 @@ class Site:
         assert self.until(lambda each: each.is_complete)[-1].has_gap
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def site():
     lab = Lab(nodes=3, clients=1)
-    cluster = Cluster(lab, "ctdbpy")
+    cluster = Cluster(lab, "ctdbpy", priority=True)
     lab.up()
     try:
         site = Site(cluster)
@@ -190,5 +190,5 @@ def test_a_node_that_is_cut_off_does_not_speak_for_the_cluster(site):
 
 def test_the_stream_goes_on_with_a_gap_when_its_node_loses_power(site):
     site.catch_up()
-    site.lab.power_off("n1")
+    site.lab.power_off("n0")
     assert any(each.has_gap for each in site.catch_up())

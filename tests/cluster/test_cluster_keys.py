@@ -87,10 +87,10 @@ class Keyed:
         )
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def keyed() -> Iterator[Keyed]:
     with Lab(nodes=_NODES, clients=0) as lab:
-        yield Keyed(Cluster(lab, "ctdbpy", tunables={"RerecoveryTimeout": 1}))
+        yield Keyed(Cluster(lab, "ctdbpy", tunables={"RerecoveryTimeout": 1}, patient=True))
 
 
 def disturb(keyed: Keyed, number: int) -> None:
@@ -214,6 +214,8 @@ def test_a_node_that_was_down_gets_the_new_key_by_itself(keyed: Keyed) -> None:
 
 
 def test_no_secret_is_in_a_log(keyed: Keyed) -> None:
+    wait_until("everything is protected", keyed.all_protected, timeout_s=30)
+    keyed.rotate(keyed.lab.nodes[0])
     secret = keyed.lab.path(keyed.lab.nodes[0], _KEY_FILE).read_text().split()[1]
     for host in keyed.lab.nodes:
         log = keyed.cluster.log(host).read_text()

@@ -29,7 +29,7 @@ class Stand:
 
     def __init__(self, nodes: int) -> None:
         self.lab = Lab(nodes=nodes, clients=0)
-        self.cluster = Cluster(self.lab, "ctdbpy", log_level="INFO")
+        self.cluster = Cluster(self.lab, "ctdbpy", log_level="INFO", priority=True)
         self.directory = Path()
 
     def begin(self) -> None:
@@ -112,7 +112,7 @@ def built(nodes: int) -> Iterator[Stand]:
         stand.lab.down()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def trio() -> Iterator[Stand]:
     """Three nodes: a majority serves, and the lock prevents a second leader."""
     yield from built(3)

@@ -113,9 +113,10 @@ def running(lab: Lab, host: str) -> dict[str, str]:
     return facts
 
 
+@pytest.mark.long
 def test_debians_files_and_databases_are_taken_over_and_given_back(lab: Lab) -> None:
     debians = Cluster(lab, "debian", events=True, public_addresses=["10.78.0.200/24"])
-    ours = Cluster(lab, "ctdbpy")
+    ours = Cluster(lab, "ctdbpy", patient=True)
     configure(lab, debians)
     start(lab, debians)
     write_values(lab, debians, "before")
@@ -154,7 +155,7 @@ def test_debians_files_and_databases_are_taken_over_and_given_back(lab: Lab) -> 
 
 
 def test_a_firewall_rule_between_nodes_is_named(lab: Lab) -> None:
-    cluster = Cluster(lab, "ctdbpy")
+    cluster = Cluster(lab, "ctdbpy", patient=True)
     cluster.configure()
     start(lab, cluster)
     well = ctdbctl(lab, "n0", "config", "check")

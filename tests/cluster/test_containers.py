@@ -49,7 +49,7 @@ def start(lab: Lab, *options: str) -> HostProcess:
 
 
 def test_as_process_1_it_keeps_its_lock_and_reaps_leftovers_of_scripts(lab: Lab) -> None:
-    cluster = Cluster(lab, "ctdbpy", tunables={"MonitorInterval": 1})
+    cluster = Cluster(lab, "ctdbpy", tunables={"MonitorInterval": 1}, patient=True)
     cluster.configure()
     (lab.path("n0", "/etc/ctdb/ctdb.conf")).write_text(CONFIGURATION)
     scripts = lab.path("n0", "/etc/ctdb/events/legacy")
@@ -88,7 +88,7 @@ def _wait(lab: Lab, cluster: Cluster, container: HostProcess) -> None:
 
 
 def test_without_interactive_it_moves_to_the_background_once_it_listens(lab: Lab) -> None:
-    cluster = Cluster(lab, "ctdbpy")
+    cluster = Cluster(lab, "ctdbpy", patient=True)
     cluster.configure()
     lab.run("n0", ["mkdir", "-p", "/run/ctdb"], timeout_s=LIMIT_S)
     command = [sys.executable, "-m", "ctdbpy.daemon.ctdbd"]

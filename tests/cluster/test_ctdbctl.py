@@ -66,10 +66,10 @@ QUESTIONS = [
 ABOUT_IT = ["node ping 2", "node uptime 2", "ip list -n 2", "tunable list -n 2", "db list -n 2"]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     lab = Lab(nodes=3, clients=0)
-    cluster = Cluster(lab, "ctdbpy", public_addresses=["10.78.0.201/24", "10.78.0.202/24"])
+    cluster = Cluster(lab, "ctdbpy", public_addresses=["10.78.0.201/24", "10.78.0.202/24"], priority=True)
     lab.up()
     try:
         cluster.configure()

@@ -32,7 +32,9 @@ nft add rule inet wall in ip saddr {peer} {what} drop
 @pytest.fixture
 def scene() -> Iterator[Scene]:
     with Lab(nodes=3, clients=0) as lab:
-        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, fencing=True, public_addresses=_ADDRESSES)
+        cluster = Cluster(
+            lab, "ctdbpy", cluster_lock=False, fencing=True, public_addresses=_ADDRESSES, priority=True
+        )
         cluster.configure()
         for host in lab.nodes:
             cluster.start(host)

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.services import Cluster
+from ctdbpy.lab.services import PATIENT, Cluster
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
 
@@ -60,7 +60,7 @@ class Scene:
         return led, *(host for host in self.cluster.hosts if host != led)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     with running(threshold=7) as found:
         yield found
@@ -69,10 +69,10 @@ def cluster() -> Iterator[Cluster]:
 @contextmanager
 def running(threshold: int) -> Iterator[Cluster]:
     with Lab(nodes=3, clients=0) as lab:
-        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, tunables={"HeartbeatLimit": 15})
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False)
         cluster.configure()
         lab.path("n0", "/cluster/heartbeat").write_bytes(bytes(1 << 20))
-        lines = ["quorum: majority", "tunables: {HeartbeatLimit: 15}", "nodes:"]
+        lines = ["quorum: majority", f"tunables: {PATIENT}", "nodes:"]
         for number, host in enumerate(lab.nodes):
             address = lab.address(host, "private")
             lines.append(f"  - {{number: {number}, address: {address}, fence: [disk: yes]}}")

@@ -67,7 +67,7 @@ class Drained:
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
         public = [f"{address}/24" for address in ADDRESSES]
-        self.cluster = Cluster(lab, "ctdbpy", public_addresses=public, cluster_lock=False)
+        self.cluster = Cluster(lab, "ctdbpy", public_addresses=public, cluster_lock=False, patient=True)
         self.progress: list[Progress] = []
 
     def begin(self) -> None:
@@ -129,7 +129,7 @@ class Drained:
         self.wait_counts([2, 2, 2])
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def drained() -> Iterator[Drained]:
     with Lab(nodes=3, clients=1) as lab:
         drained = Drained(lab)
@@ -221,7 +221,6 @@ def test_clients_that_are_just_connecting_learn_that_their_address_moved(drained
     Without a reset they would wait for their own timeout.
     """
     cluster, address = drained.cluster, min(drained.carried("n1"))
-    before = [len(drained.carried(host)) for host in drained.lab.nodes]
     server = drained.talk("n1", "serve", PORT)
     wait_said(server.log, "ready")
     client = drained.talk("c0", "connect", address, PORT)
@@ -237,11 +236,7 @@ def test_clients_that_are_just_connecting_learn_that_their_address_moved(drained
     server.process.kill()
     match how:
         case "address moved":
-            # In this case no other address moves: an earlier test may have left one node with more than its
-            # share.
             cluster.tool("n0", "moveip", address, "1")
-            drained.wait_counts(before)
-            return
         case "node stopped":
             cluster.tool("n1", "continue")
         case _:

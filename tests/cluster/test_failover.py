@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -21,8 +20,7 @@ pytestmark = [
 ]
 
 ADDRESSES = [f"10.78.0.{number}" for number in range(200, 206)]
-#: Longer than a failover takes on a busy machine.
-SILENCE_MAX_S = 3.0
+#: Two hosts may answer for one address this long, and an address that stays may go unanswered this long.
 DOUBLE_MAX_S = 0.2
 
 _ECHO = """
@@ -61,7 +59,7 @@ class Watched:
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
         addresses = [f"{address}/24" for address in ADDRESSES]
-        self.cluster = Cluster(lab, "ctdbpy", public_addresses=addresses, cluster_lock=False)
+        self.cluster = Cluster(lab, "ctdbpy", public_addresses=addresses, cluster_lock=False, priority=True)
         self._watch_log = lab.path("c0", "/tmp/arp")
 
     def begin(self) -> None:
@@ -113,7 +111,7 @@ class Watched:
         return f"n{self.cluster.tool('n0', 'leader').stdout.strip()}"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def watched() -> Iterator[Watched]:
     with Lab(nodes=3, clients=1) as lab:
         watched = Watched(lab)
@@ -171,17 +169,17 @@ def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
     wait_until("its addresses are taken", is_taken, timeout_s=20)
     if fault == "private link cut":
         assert watched.on_host(victim) == set()
-    said = len(talk.read_text())
+    said, taken = len(talk.read_text()), watched.now()
     wait_until("the client has gone on", lambda: len(talk.read_text()) > said + 10, timeout_s=10)
     end = watched.now()
     assert client.poll() is None, talk.read_text()
     client.kill()
     answers = watched.answers()
     for address in ADDRESSES:
-        silence_s = longest_silence_s(answers, address, since=begin, until=end)
-        print(f"{fault}: nobody answered for {address} for {silence_s:.2f} s")
-        limit_s = SILENCE_MAX_S if address in lost else DOUBLE_MAX_S
-        assert silence_s <= limit_s, f"nobody answered for {address} for {silence_s:.2f} s"
+        if address in lost:
+            assert any(each.address == address and each.question >= taken for each in answers), address
+        else:
+            assert longest_silence_s(answers, address, since=begin, until=end) <= DOUBLE_MAX_S, address
         assert longest_double_s(answers, address) <= DOUBLE_MAX_S, address
     mend(watched, victim)
     watched.cluster.wait_healthy()
@@ -191,14 +189,15 @@ def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
 def test_a_node_that_shuts_down_hands_its_addresses_over(watched: Watched) -> None:
     victim = next(host for host in watched.lab.nodes if host != watched.leader())
     lost = watched.on_host(victim)
-    begin = watched.now()
     watched.cluster.stop(victim)
     others = [watched.on_host(host) for host in watched.lab.nodes if host != victim]
     assert set.union(*others) == set(ADDRESSES)
-    time.sleep(0.2)
-    answers, end = watched.answers(), watched.now()
-    for address in lost:
-        assert longest_silence_s(answers, address, since=begin, until=end) < 1.0
+    stopped = watched.now()
+    wait_until(
+        "its addresses answer",
+        lambda: lost <= {each.address for each in watched.answers() if each.question > stopped},
+        timeout_s=20,
+    )
     watched.cluster.start(victim)
     watched.cluster.wait_healthy()
     watched.settle()

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.lab import Lab, power, wait_until
-from ctdbpy.lab.services import Cluster
+from ctdbpy.lab.services import PATIENT, Cluster
 from tests.cluster.test_fencing import Scene
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
@@ -59,11 +59,11 @@ fi
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     """Three nodes with a controller each. Node 1 also has one that does not answer, which is tried first."""
     with Lab(nodes=4, clients=0) as lab:
-        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, members=3, tunables={"HeartbeatLimit": 15})
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, members=3)
         cluster.configure()
         beside = lab.nodes[3]
         _write_control(lab, beside)
@@ -89,7 +89,7 @@ def _write_control(lab: Lab, host: str) -> None:
 def _start(cluster: Cluster, devices: list[list[str]]) -> None:
     """Start all nodes, each with its fence devices."""
     lab = cluster.lab
-    lines = ["quorum: majority", "tunables: {HeartbeatLimit: 15}", "nodes:"]
+    lines = ["quorum: majority", f"tunables: {PATIENT}", "nodes:"]
     for number, host in enumerate(cluster.hosts):
         fence = ", ".join(devices[number])
         lines.append(f"  - {{number: {number}, address: {lab.address(host, 'private')}, fence: [{fence}]}}")

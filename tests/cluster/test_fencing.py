@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """A lost node is switched off before the others continue, and no other node is.
 
-One cluster with a fence command that asks the lab's power switch. The leader's log shows how it judged a
+The fence command asks the lab's power switch. The leader's log shows how it judged a
 node, and the lab knows whether a host has power.
 """
 
@@ -121,13 +121,11 @@ class Scene:
             self.cluster.start(host)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     """Three nodes, of which a majority may serve. The daemon of the last one does not run yet."""
     with Lab(nodes=3, clients=0) as lab:
-        # If the machine is busy for half a second, no node may be switched off for that.
-        patient = {"HeartbeatLimit": 15}
-        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, fencing=True, tunables=patient)
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, fencing=True, patient=True)
         cluster.configure()
         for host in lab.nodes[:2]:
             cluster.start(host)
@@ -138,13 +136,8 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.fixture
 def scene(cluster: Cluster) -> Iterator[Scene]:
-    """A scene with all nodes healthy.
-
-    If its test fails, the logs are shown. Afterwards everything is repaired.
-    """
-    before = Scene(cluster)
-    for host in cluster.lab.nodes:
-        before.put_right(host)
+    """A scene with all nodes healthy. If its test fails, the logs are shown."""
+    cluster.start(cluster.lab.nodes[2])
     cluster.wait_healthy()
     scene = Scene(cluster)
     yield scene

@@ -34,11 +34,11 @@ table inet quiet {
 TUNABLES = {"StallLimit": 1000, "RecoveryBanPeriod": 1}
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """Three nodes that need a majority to serve."""
+    """Three nodes that need a majority to serve. All must be healthy again after the test."""
     with Lab(nodes=3, clients=0) as lab:
-        cluster = Cluster(lab, "ctdbpy", tunables=TUNABLES, log_level="INFO")
+        cluster = Cluster(lab, "ctdbpy", tunables=TUNABLES, log_level="INFO", priority=True)
         cluster.configure()
         # These tests pause and kill n2, so it must not lead: a leader may hold the cluster lock, and on the
         # one kernel of a lab a paused process never loses it.
@@ -48,14 +48,7 @@ def cluster() -> Iterator[Cluster]:
             cluster.start(host)
         cluster.wait_healthy()
         yield cluster
-
-
-@pytest.fixture(autouse=True)
-def healthy(cluster: Cluster) -> Iterator[None]:
-    """Each test begins and ends with all nodes healthy."""
-    cluster.wait_healthy()
-    yield
-    cluster.wait_healthy()
+        cluster.wait_healthy()
 
 
 class Log:

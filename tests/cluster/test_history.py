@@ -84,11 +84,11 @@ def test_looks_have_to_match_the_record() -> None:
 # --- real daemons ----------------------------------------------------------------------------------------
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """Three nodes, healthy. Each test uses a database of its own."""
+    """Three healthy nodes."""
     with Lab(nodes=_NODES, clients=0) as lab:
-        cluster = Cluster(lab, _FLAVOUR, tunables=_TUNABLES)
+        cluster = Cluster(lab, _FLAVOUR, tunables=_TUNABLES, patient=True)
         cluster.configure()
         for host in lab.nodes:
             cluster.start(host)
@@ -107,6 +107,7 @@ def _moved(changes: list[Change]) -> int:
     return moves
 
 
+@pytest.mark.long
 @pytest.mark.timeout(400)
 def test_a_million_changes_of_bouncing_records_are_all_there(cluster: Cluster) -> None:
     run = Run(cluster, "million.tdb", keys=30)

@@ -129,6 +129,7 @@ class Stage:
             public_addresses=[f"{address}/{64 if ':' in address else 24}" for address in ADDRESSES],
             tunables={"MonitorInterval": 2},
             cluster_lock=False,
+            patient=True,
         )
         self._initiators: list[Initiator] = []
 
@@ -244,7 +245,7 @@ class Stage:
         self._initiators.clear()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def built() -> Iterator[Stage]:
     with Lab(nodes=3, clients=1) as lab:
         stage = Stage(lab)

@@ -151,12 +151,12 @@ class Scene:
 Begin = Callable[[str], Scene]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     """Three healthy nodes without a cluster lock: these tests are about the majority."""
     with Lab(nodes=_NODES, clients=0) as lab:
-        # If a test leaves a banned node, the ban ends after this time at the latest.
-        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, tunables={"RecoveryBanPeriod": 5})
+        # Tests wait for bans to end.
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, tunables={"RecoveryBanPeriod": 5}, priority=True)
         cluster.configure()
         for host in lab.nodes:
             cluster.start(host)
@@ -181,14 +181,6 @@ def begin(cluster: Cluster) -> Iterator[Begin]:
         scene.run.kill()
         for host in cluster.lab.nodes:
             print(f"--- {host} said:\n{scene.log(host)}")
-    for row in cluster.lab.status():
-        host = row["name"]
-        cluster.lab.mend(host)
-        if row["power"] == "frozen":
-            cluster.lab.thaw(host)
-        if not cluster.runs(host):
-            cluster.start(host)
-    cluster.wait_healthy()
 
 
 # --- faults ------------------------------------------------------------------------------------------------

@@ -53,7 +53,7 @@ class Holder:
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
     with Lab(nodes=3, clients=0) as lab:
-        cluster = Cluster(lab, "ctdbpy", priority=True)
+        cluster = Cluster(lab, "ctdbpy", patient=True)
         cluster.configure()
         for host in lab.nodes:
             cluster.start(host)

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.skipif(not is_root(), reason="needs root"), pytest.mar
 RANGE = (100, 50)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def nfs() -> Iterator[NfsCluster]:
     with Lab(nodes=3, clients=3) as lab:
         nfs = NfsCluster(lab)
@@ -122,7 +122,7 @@ class Held:
         return ("lock", self.address_b, self.file, *RANGE, True)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def held(nfs: NfsCluster) -> Held:
     return Held(nfs)
 
@@ -135,6 +135,7 @@ def test_a_lock_is_valid_on_the_whole_cluster(nfs: NfsCluster, held: Held) -> No
 
 
 def test_the_lock_node_sees_clients_and_not_forwarders(nfs: NfsCluster, held: Held) -> None:
+    assert held.thief.ask("lock", held.address_c, held.file, 500, 10, False) == "granted"
     clients = {nfs.lab.address("c0"), nfs.lab.address("c1")}
     assert nfs.holders(held.c) == clients, "noted before their locks were granted"
     for host in nfs.lab.nodes:
@@ -169,6 +170,7 @@ while True:
 """
 
 
+@pytest.mark.long
 def test_a_kernels_client_of_nfsv4_keeps_its_lock_when_its_address_moves(nfs: NfsCluster, held: Held) -> None:
     """A write fails if its lock is lost: the client's kernel ensures that."""
     guest = Guest(nfs.lab, "c2", "10.78.0.150")
@@ -230,14 +232,11 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
     thief = Repeated(held.thief, *held.steal())
     worker = Repeated(held.worker, "write", held.address_c, held.file, 0, "again")
     thief.wait_for("denied")
-    off_s = time.monotonic()
     nfs.lab.power_off(held.lock_node)
     try:
         assert held.told() % 2 == 1, "a state in which the server is up"
-        told_s = time.monotonic() - off_s
         # The same UDP port from which it asked the node that is gone.
         assert held.holder.ask(*held.claim()) == "granted"
-        kept_s = time.monotonic() - off_s
         assert nfs.lock_node(held.b) in (held.b, held.c)
         thief.wait_for("grace")
         thief.wait_for("denied")
@@ -246,7 +245,6 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
         worker.stop()
     assert "granted" not in thief.answers()
     assert worker.answers() == {"5"}, "each write at another address was done"
-    print(f"told after {told_s:.2f} s, locked again after {kept_s:.2f} s, thief: {thief.answers()}")
     steps = ["a grace period has begun", "this node is the lock node", "clients are told"]
     log = nfs.log(nfs.lock_node(held.b))
     log = log[log.rindex("is silent") :] if "is silent" in log else log
@@ -254,6 +252,9 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
 
 
 def test_a_node_that_returns_is_a_forwarder(nfs: NfsCluster, held: Held) -> None:
+    nfs.lab.power_off(held.lock_node)
+    held.told()
+    assert held.holder.ask(*held.claim()) == "granted"
     lock_node = nfs.lock_node(held.b)
     nfs.lab.power_on(held.lock_node)
     nfs.boot(held.lock_node)

@@ -58,7 +58,7 @@ class Asker(Talk):
         return self.hear()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stage() -> Iterator[Stage]:
     with Lab(nodes=3, clients=1) as lab:
         stage = Stage(lab)

@@ -56,7 +56,7 @@ def command(lab: Lab, program: Path, deed: str, host: str) -> subprocess.Complet
 def test_one_side_decides_and_the_other_follows() -> None:
     with Lab(nodes=3, clients=0) as lab:
         stack = Pacemaker(lab, lab.nodes)
-        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, environ=_ENVIRON)
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, environ=_ENVIRON, patient=True)
         cluster.configure()
         heard = "/var/log/heard"
         for host in lab.nodes:

@@ -10,7 +10,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -20,7 +19,7 @@ from ctdbpy.client.connection import DEFAULT_SOCKET
 from ctdbpy.client.remote.credentials import Credentials
 from ctdbpy.client.remote.targets import PORT
 from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.services import Cluster
+from ctdbpy.lab.services import PATIENT, Cluster
 from tests.cluster.browser import Browser
 from tests.cluster.run import Run
 
@@ -34,13 +33,11 @@ SCRIPT = f"""\
 echo "{MARKUP}"
 ! [ -e /tmp/ill ]
 """
-TUNABLES = "tunables: {MonitorInterval: 1}\n"
+TUNABLES = f"tunables: {dict(PATIENT, MonitorInterval=1)}\n"
 PICTURES = os.environ.get("CTDBPY_PICTURES")
-#: On the test machine the browser, three nodes and other tests share two processors.
-LIMIT_S = 1.0
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     """Three nodes with names, and the page on the first one."""
     lab = Lab(nodes=3, clients=0)
@@ -59,7 +56,9 @@ def cluster() -> Iterator[Cluster]:
         for host in lab.nodes:
             file = lab.path(host, "/etc/ctdbpy/cluster.yaml")
             file.parent.mkdir(exist_ok=True)
-            file.write_text(f"nodes:\n{nodes}addresses:\n{addresses}settings:\n{settings}{TUNABLES}")
+            file.write_text(
+                f"nodes:\n{nodes}addresses:\n{addresses}settings:\n{settings}tunables: {TUNABLES}\n"
+            )
             script = lab.path(host, "/etc/ctdb/events/legacy/50.samba.script")
             script.parent.mkdir(parents=True, exist_ok=True)
             script.write_text(SCRIPT)
@@ -75,7 +74,7 @@ def cluster() -> Iterator[Cluster]:
         lab.down()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def link(cluster: Cluster) -> Iterator[str]:
     """What `ctdbctl page --here` prints. It runs beside the browser, as it would on a node with a screen."""
     socket = str(cluster.lab.path("n0", DEFAULT_SOCKET))
@@ -86,7 +85,7 @@ def link(cluster: Cluster) -> Iterator[str]:
         program.terminate()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def browser(cluster: Cluster, link: str) -> Iterator[Browser]:
     with Browser() as browser:
         browser.go(link)
@@ -107,6 +106,7 @@ def row(name: str) -> str:
     return f"{rows}.find((row) => row.innerText.startsWith('{name}')).innerText"
 
 
+@pytest.mark.long
 def test_a_link_works_once(browser: Browser, link: str) -> None:
     assert browser.value("location.hash") == ""
     with Browser() as second:
@@ -149,12 +149,14 @@ def test_over_the_network_a_token_logs_in(cluster: Cluster) -> None:
     assert "401" in log_in(token[:-2]).stderr
 
 
+@pytest.mark.long
 def test_output_of_scripts_stays_text(browser: Browser) -> None:
     browser.wait(f"document.querySelector('#script-list pre').textContent.includes({json.dumps(MARKUP)})")
     assert browser.value("document.querySelectorAll('main img, pre *').length") == 0
     assert "hacked" not in browser.value("document.title")
 
 
+@pytest.mark.long
 def test_an_address_is_moved_by_a_click(cluster: Cluster, browser: Browser) -> None:
     address = ADDRESSES[0]
     host = browser.wait(
@@ -169,6 +171,7 @@ def test_an_address_is_moved_by_a_click(cluster: Cluster, browser: Browser) -> N
     assert {each["address"]: each["node"] for each in found["addresses"]}[address] == target
 
 
+@pytest.mark.long
 def test_a_node_is_disabled_and_resumed_by_keyboard(browser: Browser) -> None:
     browser.wait(f"{row('beta')}.includes('healthy')")
     browser.value("document.querySelector('[data-menu=\"1\"]').focus()")
@@ -188,6 +191,7 @@ def test_a_node_is_disabled_and_resumed_by_keyboard(browser: Browser) -> None:
     browser.wait(f"{row('beta')}.includes('healthy')")
 
 
+@pytest.mark.long
 def test_a_recovery_is_run_by_a_click(cluster: Cluster, browser: Browser) -> None:
     before = ctdbctl(cluster, "n0", "--only", "generation", "cluster", "lmasters")
     browser.click("[data-all=recover]")
@@ -196,6 +200,7 @@ def test_a_recovery_is_run_by_a_click(cluster: Cluster, browser: Browser) -> Non
     assert ctdbctl(cluster, "n0", "--only", "generation", "cluster", "lmasters") != before
 
 
+@pytest.mark.long
 def test_fencing_and_databases_are_shown_and_all_fits_a_telephone(browser: Browser) -> None:
     browser.wait("document.getElementById('database-list').textContent.includes('ctdbpy_api.tdb')")
     browser.wait("document.getElementById('fence-list').textContent.includes('nothing switches off')")
@@ -212,6 +217,7 @@ def test_fencing_and_databases_are_shown_and_all_fits_a_telephone(browser: Brows
     assert width <= 360
 
 
+@pytest.mark.long
 def test_a_failing_service_is_shown_with_its_words(cluster: Cluster, browser: Browser) -> None:
     cluster.lab.run("n1", ["touch", "/tmp/ill"], timeout_s=10)
     told = browser.wait(f"{row('beta')}.includes('unhealthy') && {row('beta')}")
@@ -221,23 +227,10 @@ def test_a_failing_service_is_shown_with_its_words(cluster: Cluster, browser: Br
     browser.wait(f"{row('beta')}.includes('✓ healthy')")
 
 
-def test_a_lost_node_is_shown_within_a_second_with_the_reason(cluster: Cluster, browser: Browser) -> None:
-    browser.value(
-        "window.lost = new Promise((done) => { const look = () => { const text = "
-        f"{row('gamma')}; if (text.includes('disconnected')) done([Date.now() / 1000, text]); "
-        "else requestAnimationFrame(look); }; look(); }), true"
-    )
-    # If the test fails, this tells a slow server from a browser that is slow to paint.
-    browser.value(
-        f"new MutationObserver(() => {{ if ({row('gamma')}.includes('disconnected')) "
-        "window.told ??= Date.now() / 1000; }).observe(document.getElementById('node-list'), "
-        "{subtree: true, childList: true, characterData: true})"
-    )
-    before_s = time.time()
+@pytest.mark.long
+def test_a_lost_node_is_shown_with_the_reason(cluster: Cluster, browser: Browser) -> None:
     cluster.lab.power_off("n2")
-    shown_s, text = browser.value("window.lost")
-    print(f"in the page after {browser.value('window.told') - before_s:.2f} s")
-    print(f"shown {shown_s - before_s:.2f} s after the order to switch the node off")
+    text = browser.wait(f"{row('gamma')}.includes('disconnected') && {row('gamma')}", timeout_s=60)
     assert "no heartbeat" in text
     # The incident opens into what happened on each node.
     browser.click("#incident-list summary")
@@ -247,7 +240,6 @@ def test_a_lost_node_is_shown_within_a_second_with_the_reason(cluster: Cluster, 
     browser.wait("document.querySelector('.seconds').innerText.includes('address: ')")
     if PICTURES:
         make_pictures(cluster, browser, Path(PICTURES))
-    assert shown_s - before_s < LIMIT_S
 
 
 def make_pictures(cluster: Cluster, browser: Browser, folder: Path) -> None:

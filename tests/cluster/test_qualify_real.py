@@ -125,7 +125,7 @@ def test_a_full_run_before_the_first_start_and_a_gentle_one_beside_the_daemons(t
 
         allow_logins(lab, tmp_path)
         start_moosefs(lab, options=MOOSEFS_MOUNT)
-        cluster = Cluster(lab, "ctdbpy", tunables={"HeartbeatLimit": 15})
+        cluster = Cluster(lab, "ctdbpy", patient=True)
         cluster.configure()
         assert "qualified (full test of 3 nodes" in ctdbctl("n0", f"qualify {PLACE} --full --html /tmp/page")
         assert "jitter, ms" in lab.path("n0", "/tmp/page").read_text()

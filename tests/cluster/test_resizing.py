@@ -27,7 +27,9 @@ class Stand:
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        self.cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{each}/24" for each in ADDRESSES])
+        self.cluster = Cluster(
+            lab, "ctdbpy", public_addresses=[f"{each}/24" for each in ADDRESSES], priority=True
+        )
         self.cluster.configure()
         self.lines = [lab.address(host, "private") for host in lab.nodes]
         self.write(self.lines[:2])
@@ -39,6 +41,13 @@ class Stand:
         """Give every machine this nodes file."""
         for host in self.lab.nodes:
             self.lab.path(host, "/etc/ctdb/nodes").write_text("".join(f"{line}\n" for line in lines))
+
+    def grow(self) -> None:
+        """Add the third node."""
+        self.write(self.lines)
+        self.cluster.start("n2")
+        self.cluster.tool("n0", "reloadnodes")
+        self.cluster.wait_healthy()
 
     def serving(self) -> set[str]:
         """Machines that answer for a public address, or on which records can be changed."""
@@ -72,17 +81,14 @@ class Stand:
         )
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stand() -> Iterator[Stand]:
     with Lab(nodes=3, clients=0) as lab:
         yield Stand(lab)
 
 
 def test_after_growth_to_three_nodes_one_side_of_a_cut_serves(stand: Stand) -> None:
-    stand.write(stand.lines)
-    stand.cluster.start("n2")
-    stand.cluster.tool("n0", "reloadnodes")
-    stand.cluster.wait_healthy()
+    stand.grow()
     leader = stand.leader()
     others = {host for host in stand.lab.nodes if host != leader}
     stand.lab.cut(leader, "private")
@@ -97,6 +103,8 @@ def test_after_growth_to_three_nodes_one_side_of_a_cut_serves(stand: Stand) -> N
 
 
 def test_after_shrinking_to_two_nodes_one_node_survives_the_other(stand: Stand) -> None:
+    stand.grow()
+    stand.wait_quorum("majority", stand.lab.nodes)
     stand.cluster.stop("n2")
     stand.write([*stand.lines[:2], f"#{stand.lines[2]}"])
     stand.cluster.tool("n0", "reloadnodes")

@@ -58,7 +58,7 @@ def install(lab: Lab, host: str) -> None:
         lab.run(host, ["mount", "--bind", f"/etc/{file.name}", place], timeout_s=LIMIT_S)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def lab() -> Iterator[Lab]:
     with Lab(nodes=2, clients=0) as lab:
         nodes = "".join(f"{lab.address(host, 'private')}\n" for host in lab.nodes)

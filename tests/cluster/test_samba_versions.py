@@ -12,12 +12,11 @@ import pytest
 from benchmarks.views import Pipe
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.images import RELEASES
+from tests.cluster.sambas import NEWEST, OLDEST
 
 # The first run downloads a Debian, and builds the package for it.
-pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = pytest.mark.timeout(2400)
 
-RECOVERIES = 200
-POWER_LOSSES = 20
 #: Clients that get no further in this time hang. A deadlock that a timeout ends counts as one, too.
 HANG_S = 30.0
 
@@ -37,19 +36,29 @@ def _logs(stack):
     return "".join(stack.cluster.log(host).read_text() for host in stack.lab.nodes)
 
 
+@pytest.mark.parametrize("samba", [OLDEST, NEWEST])
+def test_clients_go_on_after_recoveries_and_the_loss_of_the_leader(samba):
+    _open_during_faults(samba, recoveries=6, power_losses=1)
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("samba", RELEASES)
 def test_no_recovery_hangs_while_clients_open_one_file(samba):
+    _open_during_faults(samba, recoveries=200, power_losses=20)
+
+
+def _open_during_faults(samba, *, recoveries, power_losses):
     with Stack(StackSpec(3, samba), "ctdbpy") as stack:
         argv = ["-m", "tests.cluster.opener", stack.share, *stack.addresses]
         with closing(Pipe(stack.lab, "c0", argv, "opener.log")) as opener:
             _assert_all_clients_go_on(stack, opener, "their start")
             before = _logs(stack).count("recovery done")
-            for number in range(RECOVERIES):
+            for number in range(recoveries):
                 stack.lab.run(stack.lab.nodes[number % 3], ["ctdb", "recover"], timeout_s=HANG_S)
                 _assert_all_clients_go_on(stack, opener, f"recovery {number + 1}")
-            assert _logs(stack).count("recovery done") >= before + RECOVERIES
+            assert _logs(stack).count("recovery done") >= before + recoveries
 
-            for number in range(POWER_LOSSES):
+            for number in range(power_losses):
                 leader = stack.cluster.leader("n0")
                 members = [host for host in stack.lab.nodes if host != leader]
                 victim = members[number % 4 // 2] if number % 2 else leader

@@ -51,7 +51,7 @@ def links(lab: Lab, host: str) -> list[str]:
 
 def start(lab: Lab) -> Cluster:
     """A cluster without a key, on a cluster file."""
-    cluster = Cluster(lab, "ctdbpy")
+    cluster = Cluster(lab, "ctdbpy", patient=True)
     cluster.configure()
     for host in lab.nodes:
         lab.path(host, "/etc/ctdbpy").mkdir()
@@ -129,7 +129,7 @@ def test_a_running_cluster_becomes_secure_while_clients_write(lab: Lab) -> None:
 
 def test_a_node_without_the_key_is_refused_with_one_line_and_let_in_with_it(lab: Lab) -> None:
     key = "0a1b2c3d " + "5e" * 32 + "\n"
-    cluster = Cluster(lab, "ctdbpy")
+    cluster = Cluster(lab, "ctdbpy", patient=True)
     cluster.configure()
     for host in lab.nodes:
         with lab.path(host, "/etc/ctdb/ctdb.conf").open("a") as conf:

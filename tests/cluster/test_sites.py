@@ -20,10 +20,9 @@ LIMIT_S = 60.0
 pytestmark = pytest.mark.timeout(300)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stage() -> Iterator[SiteStage]:
-    # Leases are long enough for a busy test machine.
-    with site_stage("ctdbpy", secure=True, tunables={"HeartbeatLimit": 12}) as made:
+    with site_stage("ctdbpy", secure=True, patient=True) as made:
         yield made
 
 

@@ -39,6 +39,7 @@ class Served:
             public_addresses=[f"{address}/24" for address in ADDRESSES],
             tunables={"MonitorInterval": 2},
             cluster_lock=False,
+            patient=True,
         )
 
     def begin(self) -> None:
@@ -102,7 +103,7 @@ class Served:
         return self.lab.run(host, ["pgrep", "smbd"], timeout_s=10, check=False).stdout.split()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def served() -> Iterator[Served]:
     with Lab(nodes=3, clients=1) as lab:
         served = Served(lab)

@@ -32,8 +32,7 @@ class Site:
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        # Without priority, a busy machine can make a node seem dead, and its latest changes go with it.
-        self.cluster = Cluster(lab, "ctdbpy", members=3, secure=True, priority=True)
+        self.cluster = Cluster(lab, "ctdbpy", members=3, secure=True, patient=True)
         self.cluster.configure()
         self.outsider = lab.nodes[3]
         lab.path(self.outsider, KEY_FILE).unlink()
@@ -80,12 +79,13 @@ class Site:
         return log.read_bytes()[before:].decode().splitlines()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def site() -> Iterator[Site]:
     with Lab(nodes=4, clients=0) as lab:
         yield Site(lab)
 
 
+@pytest.mark.long
 def test_a_capture_of_the_private_network_holds_no_key_name_or_value(site: Site) -> None:
     lab, cluster = site.lab, site.cluster
     capture = lab.path("n0", "/tmp/private.pcapng")

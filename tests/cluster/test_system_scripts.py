@@ -67,6 +67,7 @@ class Nodes:
             options=options,
             public_addresses=[f"{address}/24" for address in ADDRESSES],
             tunables={"MonitorInterval": 1},
+            patient=True,
         )
 
     def begin(self) -> None:
@@ -110,7 +111,7 @@ class Nodes:
         return all(self.routed(host) == self.on_host(host) - {GATEWAY} for host in self.lab.nodes)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def nodes() -> Iterator[Nodes]:
     with Lab(nodes=3, clients=1) as lab:
         nodes = Nodes(lab, "ctdbpy")
@@ -214,6 +215,7 @@ def test_the_nat_gateway_moves_when_its_node_dies(nodes: Nodes) -> None:
     )
 
 
+@pytest.mark.long
 def test_debians_daemon_runs_our_scripts() -> None:
     with Lab(nodes=1, clients=1) as lab:
         node = Nodes(lab, "debian")
@@ -238,6 +240,7 @@ def test_debians_scripts_run_with_our_functions() -> None:
             events=True,
             scripts=["95.database"],
             options=ROUTING,
+            patient=True,
             public_addresses=[f"{address}/24" for address in ADDRESSES],
         )
         cluster.configure()

@@ -44,7 +44,9 @@ class Site:
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        self.cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{each}/24" for each in _ADDRESSES])
+        self.cluster = Cluster(
+            lab, "ctdbpy", public_addresses=[f"{each}/24" for each in _ADDRESSES], patient=True
+        )
         self.cluster.configure()
         for host in lab.nodes:
             script = lab.path(host, "/etc/ctdb/events/legacy/20.noted.script")
