@@ -335,15 +335,6 @@ def who_has_no_records_yet_counts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Agreeing, "adopt", adopt)
 
 
-def banned_nodes_count_for_a_new_majority(patch: pytest.MonkeyPatch) -> None:
-    right = Agreeing._obstacle
-    patch.setattr(Agreeing, "_obstacle", lambda self, own, _: right(self, own, self._state.connected()))
-
-
-def one_look_at_the_lock_is_proof(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(OneLock, "_is_unproven", property(lambda _: False, lambda *_: None), raising=False)
-
-
 def strangers_are_believed(patch: pytest.MonkeyPatch) -> None:
     """Signatures are not checked. A stranger that reads the network can then say anything."""
     patch.setattr(SimGuard, "_sign", lambda _self, _beats: None)

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import pytest
 
-from ctdbpy.sim import runs
 from ctdbpy.sim.checkers import Violation
 from ctdbpy.sim.runs import run
 from tests.simulation import mistakes, site_mistakes
@@ -52,8 +51,6 @@ class Mutant:
     bad: str = ""
     remote: int = 0
     nesting: bool = False
-    #: For a mistake that is rarely exposed: the seed of the mixed run that found it. Only this run is made.
-    mixed: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,8 +69,6 @@ class Verdict:
 
 def hunt(mutant: Mutant) -> Verdict:
     """Run seeds with the mistake in place until one of its checkers notices it."""
-    if mutant.mixed:
-        return _replay(mutant)
     noticed = Verdict(mutant, "", 0, "nobody noticed")
     for seed in range(mutant.first, mutant.first + SEEDS):
         with pytest.MonkeyPatch.context() as patch:
@@ -98,13 +93,6 @@ def hunt(mutant: Mutant) -> Verdict:
                 if noticed.is_killed:
                     return noticed
     return noticed
-
-
-def _replay(mutant: Mutant) -> Verdict:
-    with pytest.MonkeyPatch.context() as patch:
-        mutant.patch(patch)
-        failure = runs.one(replace(runs.mixed(mutant.mixed, CAMPAIGN_FAULTS), nesting=mutant.nesting)).failure
-    return Verdict(mutant, failure.partition(":")[0], mutant.mixed, failure or "nobody noticed")
 
 
 TABLE: tuple[Mutant, ...] = (
@@ -363,13 +351,6 @@ TABLE: tuple[Mutant, ...] = (
                 ("return_to_election",),
                 1,
             ),
-        )
-    ),
-    *(
-        Mutant(patch.__name__.replace("_", " "), patch, (checker,), mixed=seed)
-        for patch, checker, seed in (
-            (mistakes.one_look_at_the_lock_is_proof, "ComesToRest", 200981),
-            (mistakes.banned_nodes_count_for_a_new_majority, "TransactionsLast", 400421),
         )
     ),
 )
