@@ -21,11 +21,14 @@ import pytest
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError
+from ctdbpy.lab.services import PATIENT
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 
 #: Far longer than any step here takes on a loaded machine.
 LIMIT_S = 30.0
+#: With these, a busy machine causes no failover.
+PATIENT_TUNABLES = "".join(f"{name}={value}\n" for name, value in PATIENT.items())
 
 _numbers = itertools.count()
 
@@ -233,6 +236,9 @@ def make(tmp_path: Path) -> Iterator[Cluster]:
         net, port = own_network()
         addresses = [f"{net}.{number + 1}" for number in range(nodes)]
         daemons = [Daemon(tmp_path / f"n{pnn}", addresses, pnn, port, conf) for pnn in range(nodes)]
+        if nodes > 1:
+            for daemon in daemons:
+                (daemon.base / "ctdb.tunables").write_text(PATIENT_TUNABLES)
         made.extend(daemons)
         return daemons
 

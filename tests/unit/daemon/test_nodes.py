@@ -27,6 +27,7 @@ from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
 from ctdbpy.wire.structures import PushRecord
 from tests.unit.daemon.conftest import (
     LIMIT_S,
+    PATIENT_TUNABLES,
     Cluster,
     Daemon,
     private_bytes,
@@ -45,7 +46,7 @@ def begin(make: Cluster, tunables: str) -> list[Daemon]:
     """Start two nodes and wait until they are connected."""
     nodes = make(2)
     for node in nodes:
-        (node.base / "ctdb.tunables").write_text(tunables)
+        (node.base / "ctdb.tunables").write_text(PATIENT_TUNABLES + tunables)
         node.spawn()
     for node in nodes:
         node.wait_serving()

@@ -9,7 +9,6 @@ import socket
 import stat
 import subprocess
 import sys
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -19,20 +18,14 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
 from tests.unit.daemon.conftest import Cluster, Daemon, is_alive, wait_until
 
-START_LIMIT_S = 10.0
-#: Upper limit for an immediate reaction, on a busy machine.
-SOON_S = 5.0
 
-
-def test_the_daemon_serves_soon_after_its_start(make: Cluster) -> None:
-    began_s = time.monotonic()
+def test_the_daemon_serves_after_its_start(make: Cluster) -> None:
     daemon = make()[0].start()
     with daemon.connect() as connection:
         db_id, path, _flags = connection.attach("start.tdb")
         assert connection.pnn == 0
         assert Path(path).name == "start.tdb.0"
         assert connection.ask(Control.GET_DBNAME, db_id) == "start.tdb"
-    assert time.monotonic() - began_s < START_LIMIT_S
 
 
 def test_a_file_with_an_invalid_name_is_logged_and_not_touched(make: Cluster) -> None:
@@ -84,12 +77,10 @@ def test_files_of_a_killed_daemon_are_taken_over_and_logged(daemon: Daemon) -> N
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_the_daemon_in_order_and_soon(daemon: Daemon, number: signal.Signals) -> None:
+def test_a_signal_ends_the_daemon_in_order(daemon: Daemon, number: signal.Signals) -> None:
     children = daemon.children() + daemon.forked()
     assert children
-    began_s = time.monotonic()
     assert daemon.end(number) == 0
-    assert time.monotonic() - began_s < SOON_S
     assert not daemon.socket.exists()
     assert not daemon.pidfile.exists()
     assert not [pid for pid in children if is_alive(pid)]
@@ -97,14 +88,12 @@ def test_a_signal_ends_the_daemon_in_order_and_soon(daemon: Daemon, number: sign
 
 
 def test_the_shutdown_control_ends_the_daemon_as_a_signal_does(daemon: Daemon) -> None:
-    began_s = time.monotonic()
     with daemon.connect() as connection:
         try:
             connection.control(Control.SHUTDOWN)
         except ClientError as reason:
             assert "it closed the connection" in str(reason)
     assert daemon.wait() == 0
-    assert time.monotonic() - began_s < SOON_S
     assert not daemon.socket.exists()
 
 

@@ -42,6 +42,7 @@ def test_a_link_is_up_when_both_directions_stand() -> None:
     network.run(scenario)
 
 
+@pytest.mark.long
 def test_a_node_that_starts_late_is_connected_within_half_of_the_longest_wait() -> None:
     network = Network(2)
 

@@ -135,6 +135,8 @@ def test_a_backup_with_a_wrong_byte_is_refused(tmp_path: Path) -> None:
             "its format is version 2, this release reads 1; use the release that made it",
         ),
     ],
+    # gzip puts the time into its header, and all workers must find the same tests.
+    ids=lambda value: value if isinstance(value, str) else "data",
 )
 def test_another_kind_of_file_and_another_format_are_named(data: bytes, said: str, tmp_path: Path) -> None:
     assert refused(data, tmp_path) == said
