@@ -15,6 +15,7 @@ from typing import Final
 
 import pytest
 
+from ctdbpy.lab import wait_until
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.records import RecordHeader
 
@@ -133,10 +134,12 @@ def test_a_lock_program_ends_with_its_parent(tmp_path: Path) -> None:
         check=False,
     )
     assert heard.returncode == 0
-    with locker(
-        ["sh", "-c", 'while [ "$("$@")" != 0 ]; do :; done; printf 0', "sh", "timeout", "1", *OURS_LOCK], path
-    ):
-        pass
+
+    def is_free():
+        with locker(OURS_LOCK, path) as (_other, said):
+            return said == b"0"
+
+    wait_until("the lock is free", is_free, timeout_s=LIMIT_S)
 
 
 def test_a_lock_program_reports_a_lock_that_it_cannot_take(tmp_path: Path) -> None:
