@@ -16,7 +16,7 @@ import pytest
 
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
-from tests.unit.daemon.conftest import Cluster, Daemon, is_alive, wait_until
+from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, is_alive, wait_until
 
 
 def test_the_daemon_serves_after_its_start(make: Cluster) -> None:
@@ -120,7 +120,7 @@ def test_the_service_manager_gets_ready_watchdog_and_stopping_messages(make: Clu
     address = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(address))
-        manager.settimeout(START_LIMIT_S)
+        manager.settimeout(LIMIT_S)
         daemon = make()[0]
         process = daemon.spawn(NOTIFY_SOCKET=str(address), WATCHDOG_USEC="200000")
         heard = ""
@@ -144,7 +144,7 @@ def test_the_service_manager_is_asked_for_more_time_while_scripts_run(make: Clus
     os.mkfifo(tmp_path / "go")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(address))
-        manager.settimeout(START_LIMIT_S)
+        manager.settimeout(LIMIT_S)
         daemon.spawn(NOTIFY_SOCKET=str(address))
         assert manager.recv(4096).startswith(b"EXTEND_TIMEOUT_USEC=")
         (tmp_path / "go").write_text("\n")
@@ -193,13 +193,13 @@ def test_locked_memory_and_priority_are_set_or_a_refusal_is_logged(tmp_path: Pat
             pytest.fail(f"{path} is missing: is Debian's package ctdb installed?")
     daemon = subprocess.Popen(["unshare", "-m", "-n", "sh", "-ec", script, sys.executable])
     try:
-        wait_until(lambda: log.exists() and "starts, pid" in log.read_text(), "it starts", START_LIMIT_S)
+        wait_until(lambda: log.exists() and "starts, pid" in log.read_text(), "it starts", LIMIT_S)
         text = log.read_text()
         assert "memory locked" in text or "cannot lock memory: " in text
         assert "nice value -20 taken" in text or "cannot take nice value -20: " in text
     finally:
         daemon.terminate()
-        assert daemon.wait(START_LIMIT_S) == 0
+        assert daemon.wait(LIMIT_S) == 0
 
 
 @pytest.mark.root
@@ -220,8 +220,8 @@ def test_a_node_recognises_itself_on_hosts_that_can_bind_every_address(tmp_path:
     """
     daemon = subprocess.Popen(["unshare", "-m", "-n", "sh", "-ec", script, sys.executable])
     try:
-        wait_until(lambda: log.exists() and "starts, pid" in log.read_text(), "it starts", START_LIMIT_S)
+        wait_until(lambda: log.exists() and "starts, pid" in log.read_text(), "it starts", LIMIT_S)
         assert "node 2 of 3 starts" in log.read_text()
     finally:
         daemon.terminate()
-        assert daemon.wait(START_LIMIT_S) == 0
+        assert daemon.wait(LIMIT_S) == 0
