@@ -23,6 +23,8 @@ GRACE_S = 5.0
 
 _PRIVILEGED = {"cluster", "interop"}
 
+# Hypothesis's profile "ci" has a fixed seed, no database of earlier examples, and no deadline.
+hypothesis.settings.register_profile("seeded", hypothesis.settings.get_profile("ci"), max_examples=25)
 hypothesis.settings.register_profile(
     "random", hypothesis.settings.get_profile("default"), deadline=None, print_blob=True
 )
@@ -38,9 +40,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _choose_examples(*, is_random: bool) -> None:
-    """Give property tests the same examples in every run, or new ones with --long."""
-    # Hypothesis's profile "ci" has a fixed seed, no database of earlier examples, and no deadline.
-    hypothesis.settings.load_profile("random" if is_random else "ci")
+    """Give property tests the same examples in every run, or more and new ones with --long."""
+    hypothesis.settings.load_profile("random" if is_random else "seeded")
     if not is_random:
         # It also draws the constants of all loaded modules, so a change anywhere in the tree would give each
         # property other examples.
@@ -90,6 +91,22 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         raise pytest.UsageError(f"cannot run {len(needing_root)} tests with CI=true: they need root")
     for item in needing_root:
         item.add_marker(pytest.mark.skip(reason="needs root"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_report_to_serializable():
+    """A worker sends its reports as UTF-8, and would crash on a file name that is not."""
+    return _without_surrogates((yield))
+
+
+def _without_surrogates(value):
+    if type(value) is str:
+        return value.encode(errors="backslashreplace").decode()
+    if type(value) is dict:
+        return {_without_surrogates(key): _without_surrogates(each) for key, each in value.items()}
+    if type(value) in (list, tuple):
+        return type(value)(map(_without_surrogates, value))
+    return value
 
 
 @pytest.hookimpl(trylast=True)

@@ -19,8 +19,6 @@ from tests.simulation import mistakes, site_mistakes
 from tests.simulation.reverted_fixes import FIXES
 
 SEEDS = 30
-#: The faults in each run of a long campaign.
-CAMPAIGN_FAULTS = 8
 _NETWORK = ("partition", "isolate", "cut", "revive")
 _OUT_AND_DEAD = ("isolate", "long_pause", "power", "restart", "revive")
 _FREEZES = ("long_pause", "isolate", "power", "revive")

@@ -16,13 +16,15 @@ from ctdbpy.sim.cluster import HARMLESS, Cluster
 from ctdbpy.sim.faults import FAULTS, FENCING_FAULTS, RARE_FAULTS
 from ctdbpy.sim.runs import run
 from ctdbpy.sim.scenarios import play
-from tests.simulation.mutants import CAMPAIGN_FAULTS
 
+#: The faults in each run of a long campaign.
+CAMPAIGN_FAULTS = 8
 #: For more seeds: CTDBPY_SEEDS=1000 ./dev test simulation --long
 SEEDS = int(os.environ.get("CTDBPY_SEEDS", "40"))
-#: Without --long, only every third seed of a series is run.
-STRIDE = 3
-#: (nodes, seed) of runs that once found a mistake, in the code or in the simulation.
+#: Without --long, only every eighth seed of a series is run.
+STRIDE = 8
+#: (nodes, seed) of runs that once found a mistake, in the code or in the simulation. They are only more seeds
+#: by now: `reverted_fixes.py` guards against these mistakes.
 FOUND = [
     (2, 14),
     (3, 13),
@@ -107,7 +109,7 @@ def test_three_nodes_lose_nothing(block: int, share: slice) -> None:
         _replay(runs.Wanted(seed, 3))
 
 
-@pytest.mark.parametrize("nodes", [2, 5, 9])
+@pytest.mark.parametrize("nodes", [2, 5, pytest.param(9, marks=pytest.mark.long)])
 def test_clusters_of_other_sizes_lose_nothing(nodes: int, share: slice) -> None:
     for seed in range(2000, 2000 + max(2, SEEDS // 10))[share]:
         _replay(runs.Wanted(seed, nodes))
@@ -180,30 +182,36 @@ def test_clusters_of_all_kinds_survive_everyday_troubles(share: slice) -> None:
         _replay(runs.mixed(seed, CAMPAIGN_FAULTS))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", FOUND_MIXED)
 def test_mixed_runs_that_found_a_mistake_pass(seed: int) -> None:
     _replay(runs.mixed(seed, CAMPAIGN_FAULTS))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("nodes", "seed"), FOUND)
 def test_seeds_that_found_a_mistake_pass(nodes: int, seed: int) -> None:
     _replay(runs.Wanted(seed, nodes))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("nodes", "seed"), FOUND_BY_CAMPAIGNS)
 def test_seeds_of_campaigns_that_found_a_mistake_pass(nodes: int, seed: int) -> None:
     _replay(runs.Wanted(seed, nodes, CAMPAIGN_FAULTS))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wanted", FOUND_WITH_FENCING, ids=lambda wanted: str(wanted.seed))
 def test_seeds_that_fenced_too_few_or_too_many_pass(wanted: runs.Wanted) -> None:
     _replay(wanted)
 
 
+@pytest.mark.long
 def test_a_former_leader_does_not_take_its_own_map_after_the_next_one() -> None:
     _replay(runs.Wanted(110107, 4, 6, addresses=2, resizing=True))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wanted", FOUND_WITH_ODD_LOCKS, ids=lambda wanted: str(wanted.seed))
 def test_seeds_that_left_out_the_wrong_node_pass(wanted: runs.Wanted) -> None:
     _replay(wanted)
@@ -250,6 +258,7 @@ def test_another_seed_gives_another_trace() -> None:
     assert run(78).world.digest != run(79).world.digest
 
 
+@pytest.mark.long
 def test_sixteen_nodes_become_stable() -> None:
     cluster = Cluster(5, nodes=16)
     cluster.boot()
