@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl why` and `ctdbctl events`: the reasons for the states of nodes and the places of addresses."""
+"""`ctdbctl why` and `ctdbctl events`: the reasons behind nodes, addresses, recoveries and slow records."""
 
 from __future__ import annotations
 
@@ -12,12 +12,14 @@ import click
 
 from ctdbpy.cli.commands import NODE, Command
 from ctdbpy.cli.completing import complete_why
+from ctdbpy.cli.db_records import data_of, escaped
 from ctdbpy.cli.log import newest
 from ctdbpy.cli.session import Session
 from ctdbpy.cli.verdicts import findings_text
-from ctdbpy.client.commands import reasons
+from ctdbpy.client.commands import databases, reasons
 from ctdbpy.client.commands.answers import record_of
 from ctdbpy.client.commands.reasons import Event
+from ctdbpy.errors import ClientError
 
 LOG_LINES_SHOWN: Final = 5
 
@@ -59,19 +61,27 @@ def why(session: Session, about: int | str | tuple[str, ...] | None) -> None:
     With NODE, also show its last events and, for this node, the last lines of its log. `why recovery`
     explains why recoveries have run, and `why record` what the users of a record wait for.
     """
-    if isinstance(about, tuple):
-        from ctdbpy.cli.why_more import explain
+    match about:
+        case ("recovery",):
+            session.show(session.run(reasons.why_recovery), _recoveries_text)
+        case ("record", database, key):
+            found = session.run(databases.why, database=database, key=data_of(key))
+            session.show({**record_of(found), "key": escaped(found.key)}, _record_text)
+        case tuple():
+            raise ClientError(
+                f"cannot explain '{' '.join(about)}': give a node's number, an address, "
+                "'recovery', or 'record DATABASE KEY'"
+            )
+        case str():
+            session.show(session.run(reasons.why_address, address=about), _address_text)
+        case int() | None:
+            _explain_nodes(session, about)
 
-        explain(session, about)
-        return
-    if isinstance(about, str):
-        from ctdbpy.cli.why_address import address_text
 
-        session.show(session.run(reasons.why_address, address=about), address_text)
-        return
-    found = session.run(reasons.why, node=about)
+def _explain_nodes(session: Session, node: int | None) -> None:
+    found = session.run(reasons.why, node=node)
     answer = record_of(found)
-    if about is None:
+    if node is None:
         del answer["events"]
     else:
         # The logs of other nodes are on their hosts.
@@ -133,6 +143,57 @@ def _why_text(answer: _Answer) -> str:
         ]
     if answer.get("log"):
         lines += ["last lines of its log:", *(f"    {line}" for line in answer["log"])]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _address_text(answer: _Answer) -> str:
+    """The answer as text."""
+    where = "nowhere"
+    if answer["pnn"] is not None:
+        here = " (this node)" if answer["this_node"] else ""
+        interface = f", interface {answer['interface']}" if answer["interface"] else ""
+        where = f"on node {answer['pnn']} {answer['node_address']}{here}{interface}"
+    lines = [f"{answer['address']}: {where}"]
+    decision = answer["decision"]
+    if decision is None:
+        lines.append("    no reason is known")
+    else:
+        to = "nowhere" if decision["pnn"] is None else f"on node {decision['pnn']}"
+        goes = "" if decision["pnn"] == answer["pnn"] else f"should be {to} "
+        since = f"{goes}since {local(decision['time'])}"
+        lines.append(f"    {since}: {decision['reason']} [node {decision['told_by']} says]")
+    if answer["hindrances"]:
+        lines += [f"    because: {answer['hindrances']}", f"    repair: {answer['repair']}"]
+    lines += [
+        f"    node {each['pnn']} serves no addresses: {each['state']}" for each in answer["unfit_nodes"]
+    ]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _recoveries_text(answer: _Answer) -> str:
+    lines = [
+        f"{local(each['time'])} recovery led by node {each['led_by']}: {each['reason']}"
+        for each in answer["recoveries"]
+    ]
+    lines = lines or ["no recovery is known to the nodes that answer"]
+    lines += [
+        f"{local(each['time'])} fencing of node {each['node']}: {each['text']} [node {each['told_by']} says]"
+        for each in answer["fences"]
+    ]
+    if answer["recovering"]:
+        lines.append("a recovery runs now, or waits for a leader: see 'ctdbctl why'")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _record_text(answer: _Answer) -> str:
+    lines = [f"record {answer['key']} of {answer['database']}"]
+    if answer["dmaster"] is not None:
+        flags = f", {' '.join(answer['flags'])}" if answer["flags"] else ""
+        lines.append(f"    here: node {answer['dmaster']} has it, rsn {answer['rsn']}{flags}")
+    if answer["lmaster"] is not None:
+        lines.append(f"    its lmaster: node {answer['lmaster']}")
+    lines.append(f"    longest wait for a lock of this database: {answer['lock_wait_max_s']:.3f} s")
+    lines += [f"    {each}" for each in answer["because"]]
     return "".join(f"{line}\n" for line in lines)
 
 
