@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import io
 import os
 import re
@@ -22,15 +21,6 @@ from tests.unit.daemon.conftest import LIMIT_S, Daemon
 _SHELL = re.compile(r"[|;<>&$*`]")
 #: Texts of 4.17 that upstream has corrected since. Ours has the corrected ones.
 _MENDED = (("Destiation IP", "Destination IP"), ("Failed to read nodes file ", "Failed to read nodes from "))
-
-
-@functools.cache
-def debians_release() -> tuple[int, ...]:
-    """The first two numbers of the release of Debian's ctdb."""
-    said = subprocess.run(
-        ["ctdb", "version"], capture_output=True, text=True, timeout=LIMIT_S, check=True
-    ).stdout
-    return tuple(int(number) for number in said.split(".")[:2])
 
 
 class Talk:

@@ -16,10 +16,13 @@ TUNABLES = {"RerecoveryTimeout": 1, "ElectionTimeout": 1, "VacuumInterval": 9999
 USER = "alice"
 PASSWORD = "Secret.1"
 LOGIN = f"{USER}%{PASSWORD}"
-_LINE_LIMIT_S = 60.0
+#: Far longer than a command or a wait takes on a busy machine.
+LIMIT_S = 60.0
 
 # Debian's scripts ask ethtool whether an interface has a link; it is not installed everywhere.
 _ETHTOOL = "ethtool () { grep -qs 1 /sys/class/net/$1/carrier && echo Link detected: yes; }\n"
+# 05.system would warn about this machine's memory and disks. With these thresholds they have to be full.
+_THRESHOLDS = "CTDB_MONITOR_MEMORY_USAGE=100\nCTDB_MONITOR_FILESYSTEM_USAGE=/var/lib/ctdb:100\n"
 
 # For Debian's own Python, which has the modules of Debian's Samba.
 _LOGGED_IN = f"""
@@ -67,6 +70,7 @@ class Stand:
             events=events,
             public_addresses=public_addresses,
             tunables={**TUNABLES, **(tunables or {})},
+            patient=True,
         )
         self.samba = Samba(self.lab, options=options)
         self._serves = False
@@ -78,7 +82,7 @@ class Stand:
             self.cluster.configure()
             for host in self.lab.nodes:
                 functions = self.lab.path(host, "/etc/ctdb/rc.local")
-                functions.write_text(_ETHTOOL)
+                functions.write_text(_ETHTOOL + _THRESHOLDS)
                 functions.chmod(0o755)
                 self.cluster.start(host)
         except BaseException:
@@ -107,7 +111,7 @@ class Stand:
                 raise LabError(f"cannot hold '{name}' open: {log.read_text()}")
             return "held" in log.read_text()
 
-        wait_until(f"'{name}' is held", holds, timeout_s=20)
+        wait_until(f"'{name}' is held", holds, timeout_s=LIMIT_S)
         return holder
 
     def keep_busy(self, name: str) -> HostProcess:
@@ -115,7 +119,7 @@ class Stand:
         log = self.lab.path("c0", "/tmp/busy.log")
         log.unlink(missing_ok=True)
         client = self.lab.spawn("c0", ["/usr/bin/python3", "-c", _LOGGED_IN + _BUSY, "n0-pub", name], log)
-        wait_until("the client is connected", lambda: "connected" in log.read_text(), timeout_s=20)
+        wait_until("the client is connected", lambda: "connected" in log.read_text(), timeout_s=LIMIT_S)
         return client
 
     def torture(self, suite: str, *options: str) -> HostProcess:
@@ -146,7 +150,7 @@ class Stand:
         """Run shell lines one after the other and return the transcript: output, "! " errors, exit code."""
         transcript = []
         for line in lines:
-            done = self.lab.run(host, ["sh", "-c", line], timeout_s=_LINE_LIMIT_S, check=False)
+            done = self.lab.run(host, ["sh", "-c", line], timeout_s=LIMIT_S, check=False)
             transcript.append(f"$ {line}")
             transcript += done.stdout.splitlines()
             transcript += [f"! {error}" for error in done.stderr.splitlines()]

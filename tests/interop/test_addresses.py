@@ -4,13 +4,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
 
 import pytest
 
-from tests.interop.conftest import OUR_FLAVOUR, Pair
+from tests.interop.conftest import pair_of
 from tests.interop.masks import check_same, masked
-from tests.interop.stand import Stand
 
 ADDRESSES = [f"10.78.0.{number}" for number in range(200, 206)]
 ONE, TWO = ADDRESSES[0], ADDRESSES[1]
@@ -56,7 +54,7 @@ MOVES = [
     ALL,
     "ctdb -n 1 stop",
     ALL,
-    "ctdb -n 1 continue; sleep 5; ctdb sync",
+    "ctdb -n 1 continue; until ctdb ip all 2>&1 | grep -q ' 1$'; do sleep 0.2; done; ctdb sync",
     ALL,
     HERE,
 ]
@@ -110,36 +108,42 @@ MOVEIP = [
 ]
 
 
-@pytest.fixture(scope="module")
-def trio() -> Iterator[Pair]:
-    """Three nodes of each flavour with Debian's event scripts.
+@contextlib.contextmanager
+def _trio(config):
+    """Three nodes on each side, with Debian's event scripts.
 
     Addresses are assigned in turn, so their places do not depend on earlier events.
     """
-    with contextlib.ExitStack() as stack:
-        stands = []
-        for flavour in ("debian", OUR_FLAVOUR):
-            lines = [f"{address}/24" for address in ADDRESSES]
-            stand = Stand(flavour, 3, events=True, public_addresses=lines, tunables={"IPAllocAlgorithm": 0})
-            stand.begin()
-            stack.callback(stand.end)
-            stands.append(stand)
-        for stand in stands:
-            stand.cluster.wait_healthy()
+    lines = [f"{address}/24" for address in ADDRESSES]
+    with pair_of(config, 3, events=True, public_addresses=lines, tunables={"IPAllocAlgorithm": 0}) as both:
+        for stand in both.running:
             stand.cluster.tool("n0", "sync")
-        yield Pair(*stands)
+        yield both
+
+
+@pytest.fixture(scope="module")
+def trio(pytestconfig):
+    """For conversations that move no address."""
+    with _trio(pytestconfig) as both:
+        yield both
+
+
+@pytest.fixture
+def fresh_trio(pytestconfig):
+    with _trio(pytestconfig) as both:
+        yield both
 
 
 @pytest.mark.parametrize(
-    "lines",
+    ("lines", "fixture"),
     [
-        pytest.param(QUESTIONS, id="questions"),
-        pytest.param(MOVES, id="moves"),
-        pytest.param(TABLES, id="tables"),
-        pytest.param(TICKLES, id="tickles"),
-        pytest.param(MOVEIP, id="moveip"),
+        pytest.param(QUESTIONS, "trio", id="questions"),
+        pytest.param(MOVES, "fresh_trio", id="moves"),
+        pytest.param(TABLES, "fresh_trio", id="tables", marks=pytest.mark.long),
+        pytest.param(TICKLES, "trio", id="tickles"),
+        pytest.param(MOVEIP, "fresh_trio", id="moveip", marks=pytest.mark.long),
     ],
 )
-def test_the_tool_finds_and_moves_addresses_alike(trio: Pair, lines: list[str]) -> None:
-    ours, debians = (masked(stand.converse(lines, "n0")) for stand in (trio.ours, trio.debian))
-    check_same(ours, debians)
+def test_the_tool_finds_and_moves_addresses_alike(request, transcripts, lines, fixture):
+    both = request.getfixturevalue(fixture)
+    check_same(*transcripts(both, lambda stand: masked(stand.converse(lines))))

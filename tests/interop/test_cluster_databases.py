@@ -17,20 +17,20 @@ from ctdbpy.wire.records import db_id_of
 from ctdbpy.wire.structures import DbVacuum
 from tests.interop.conftest import Pair, pair_of
 from tests.interop.masks import check_same
-from tests.interop.stand import Stand
+from tests.interop.stand import LIMIT_S, Stand
 
 KEYS = [f"key{number}" for number in range(6)]
 
 
-@pytest.fixture(scope="module")
-def trio() -> Iterator[Pair]:
-    """Three nodes of each flavour."""
-    with pair_of(nodes=3) as both:
+@pytest.fixture
+def trio(pytestconfig):
+    """Three nodes on each side. Each test has its own, because a recovery changes all databases."""
+    with pair_of(pytestconfig, nodes=3) as both:
         yield both
 
 
-def test_vacuuming_takes_the_same_steps_on_every_node(trio: Pair) -> None:
-    ours, debians = ("\n".join(_vacuumed(stand)) for stand in (trio.ours, trio.debian))
+def test_vacuuming_takes_the_same_steps_on_every_node(trio, transcripts):
+    ours, debians = transcripts(trio, lambda stand: "".join(_vacuumed(stand)))
     check_same(ours, debians)
     assert "Dumped 6 record(s)" in ours, "none is gone before its time"
     assert re.findall("Dumped .*", ours)[-3:] == ["Dumped 0 record(s)"] * 3
@@ -45,15 +45,18 @@ def _vacuumed(stand: Stand) -> Iterator[str]:
         stand.cluster.tool("n0", "writekey", database, key, "value")
         for host in stand.lab.nodes:
             stand.cluster.tool(host, "readkey", database, key)
+    yield "$ write each key on n0, and read it on all nodes\n"
     yield from _copies(stand, database)
     for key in KEYS:
         # Not on its lmaster, which has to be told and has to fetch it.
         host = stand.lab.nodes[(jenkins_hash(key.encode()) + 1) % 3]
         stand.cluster.tool(host, "deletekey", database, key)
+    yield "$ delete each key on the node after its lmaster\n"
     yield from _copies(stand, database)
     for _round in range(3):
         for host in stand.lab.nodes:
             _vacuum(stand, host, database)
+            yield f"$ vacuum on {host}\n"
             yield from _copies(stand, database)
 
 
@@ -70,11 +73,12 @@ def _copies(stand: Stand, database: str) -> Iterator[str]:
         said = re.sub(r"^rsn: .*\n", "", said, flags=re.MULTILINE)
         # Sorted by key: the order in the file is random.
         records = re.findall(r"key\(.*?\n\n", said, re.DOTALL)
-        yield f"{host}:\n{''.join(sorted(records))}{said[sum(map(len, records)) :]}"
+        yield f"$ {host}: ctdb cattdb {database}\n{''.join(sorted(records))}{said[sum(map(len, records)) :]}"
 
 
+@pytest.mark.long
 def test_a_detached_database_is_empty_when_it_is_attached_again(trio: Pair) -> None:
-    for stand in (trio.ours, trio.debian):
+    for stand in trio.running:
         tool, nodes = stand.cluster.tool, stand.lab.nodes
         tool("n0", "attach", "comes.tdb")
         tool("n1", "writekey", "comes.tdb", "key", "value")
@@ -93,9 +97,10 @@ def test_a_detached_database_is_empty_when_it_is_attached_again(trio: Pair) -> N
         assert tool("n0", "readkey", "comes.tdb", "key").stdout == "Data: size:5 ptr:[again]\n"
 
 
+@pytest.mark.long
 def test_a_node_without_the_lmaster_role_is_traversed_and_vacuumed(trio: Pair) -> None:
     database = "no_lmaster.tdb"
-    for stand in (trio.ours, trio.debian):
+    for stand in trio.running:
         tool, nodes = stand.cluster.tool, stand.lab.nodes
         for host in nodes:
             tool(host, "attach", database)
@@ -120,7 +125,7 @@ def _without_lmaster_role(stand: Stand, host: str) -> Iterator[None]:
             return all(f"Size:{lmasters}\n" in text and "Recovery mode:NORMAL" in text for text in said)
 
         stand.cluster.tool(host, "setlmasterrole", role)
-        wait_until(f"the vnnmap has {lmasters} nodes", is_recovered, timeout_s=30)
+        wait_until(f"the vnnmap has {lmasters} nodes", is_recovered, timeout_s=LIMIT_S)
 
     set_role("off", 2)
     try:

@@ -9,7 +9,6 @@ import os
 import re
 import shlex
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock
 
@@ -18,7 +17,7 @@ import pytest
 from ctdbpy.cli.ctdb.table import COMMANDS
 from ctdbpy.cli.ctdbctl import main
 from tests.interop.programs import in_process
-from tests.interop.test_program import start_nodes
+from tests.interop.test_program import clusters
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
 _DOC = Path(__file__).resolve().parents[2] / "docs" / "coming-from-ctdb.md"
@@ -44,6 +43,10 @@ class Place:
     def __init__(self, daemons: list[Daemon], folder: Path) -> None:
         self.daemons = daemons
         self._folder = folder
+        folder.mkdir()
+        script = daemons[0].base / "share" / "events" / "legacy" / "50.example.script"
+        script.write_text("#!/bin/sh\n")
+        script.chmod(0o755)
         (folder / "records.txt").write_text('"first" "1"\n"second" "0x32"\n')
         # Commands on nodes run here: the nodes are this machine.
         carrier = folder / "carrier"
@@ -58,6 +61,8 @@ class Place:
         }
 
     def words(self, line: str) -> list[str]:
+        # The kernel may give the manual's port to any connection. 61999 is no ephemeral port.
+        line = line.replace(" 59999", " 61999")
         return shlex.split(line.replace("/var/lib/ctdb", str(self.daemons[0].base / "var")))
 
     def run_upstreams(self, line: str) -> tuple[int, str]:
@@ -89,31 +94,21 @@ class Place:
         return code, out.getvalue() + errors.getvalue()
 
 
-@pytest.fixture(scope="module")
-def places(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Place, Place]]:
-    """Two clusters: one for upstream's spellings and one for ours."""
-    base = tmp_path_factory.mktemp("places")
-    started: list[Daemon] = []
-    made = []
-    try:
-        for name in ("upstreams", "ours"):
-            daemons = start_nodes(base / name, 3, _ADDRESSES)
-            started += daemons
-            script = daemons[0].base / "share" / "events" / "legacy" / "50.example.script"
-            script.write_text("#!/bin/sh\n")
-            script.chmod(0o755)
-            folder = base / f"{name}.folder"
-            folder.mkdir()
-            made.append(Place(daemons, folder))
-        for daemon in started:
-            daemon.wait_serving()
-            daemon.wait_log("own flags UNHEALTHY -> OK")
-        yield made[0], made[1]
-    finally:
-        for daemon in started:
-            assert daemon.process is not None
-            daemon.process.kill()
-            daemon.wait()
+@pytest.fixture
+def ours(tmp_path_factory):
+    """A cluster for our spellings. Each test has its own, because the lines stop and ban nodes."""
+    yield from _place(tmp_path_factory.mktemp("ours"))
+
+
+@pytest.fixture
+def upstreams(tmp_path_factory):
+    """A cluster for upstream's spellings."""
+    yield from _place(tmp_path_factory.mktemp("upstreams"))
+
+
+def _place(base):
+    with clusters([base / "nodes"], 3, _ADDRESSES) as (daemons,):
+        yield Place(daemons, base / "folder")
 
 
 def test_every_upstream_command_has_a_line() -> None:
@@ -123,8 +118,8 @@ def test_every_upstream_command_has_a_line() -> None:
     assert set(COMMANDS) - shown == set()
 
 
-def test_new_commands_work(places: tuple[Place, Place]) -> None:
-    _upstreams, ours = places
+@pytest.mark.long
+def test_new_commands_work(ours):
     assert ours.run_ours("ctdbctl db attach g_lock.tdb")[0] == 0
     lines = _own_rows()
     assert len(lines) >= 15
@@ -132,8 +127,7 @@ def test_new_commands_work(places: tuple[Place, Place]) -> None:
     assert failed == []
 
 
-def test_both_spellings_work(places: tuple[Place, Place]) -> None:
-    upstreams, ours = places
+def test_both_spellings_work(upstreams, ours):
     for theirs, own in _rows():
         no = int(theirs.split()[1] in _NO)
         code, said = upstreams.run_upstreams(theirs)

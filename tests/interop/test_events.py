@@ -4,15 +4,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 
 import pytest
 
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.services import Cluster
-from tests.interop.conftest import Pair, pair_of
+from tests.interop.conftest import Pair, pair_of, tiers
 from tests.interop.masks import check_same, masked
-from tests.interop.programs import debians_release
+from tests.interop.recordings import debians_release
+from tests.interop.stand import LIMIT_S
 
 _LEGACY = "/etc/ctdb/events/legacy"
 
@@ -128,27 +128,17 @@ NOT_FOUND = [
 ]
 
 
-@pytest.fixture(scope="module")
-def event_pair() -> Iterator[Pair]:
-    """Nodes on which tests add and remove scripts."""
-    with pair_of() as both:
-        yield both
+@pytest.mark.parametrize(
+    "topic", tiers(CONVERSATIONS, long=["nothing to run", "results", "output", "names", "environment"])
+)
+def test_the_tool_says_the_same_about(fresh_pair, transcripts, topic):
+    check_same(*transcripts(fresh_pair, lambda stand: _masked(stand.converse(CONVERSATIONS[topic]))))
 
 
-@pytest.mark.parametrize("topic", CONVERSATIONS)
-def test_the_tool_says_the_same_about(event_pair: Pair, topic: str) -> None:
-    said = []
-    for stand in (event_pair.ours, event_pair.debian):
-        said.append(_masked(stand.converse(CONVERSATIONS[topic])))
-        stand.converse([f"rm -f {_LEGACY}/*.script"])
-    check_same(*said)
-
-
-def test_a_script_without_its_interpreter_fails(event_pair: Pair) -> None:
+@pytest.mark.long
+def test_a_script_without_its_interpreter_fails(fresh_pair, transcripts):
     """Since 4.22, upstream treats it as a removed script, so no error shows that its work is not done."""
-    ours, debians = (_masked(stand.converse(NOT_FOUND)) for stand in (event_pair.ours, event_pair.debian))
-    for stand in (event_pair.ours, event_pair.debian):
-        stand.converse([f"rm {_LEGACY}/10.first.script"])
+    ours, debians = transcripts(fresh_pair, lambda stand: _masked(stand.converse(NOT_FOUND)))
     found = re.findall(r"^(?:Event .* failed|10\.first +.*)$", ours, re.MULTILINE)
     assert [" ".join(line.split()) for line in found] == [
         "Event status66 in legacy failed",
@@ -167,18 +157,12 @@ def _masked(transcript: str) -> str:
     return re.sub(r"(?<=(?:OK   |ERROR)      )\d+\.\d{3} ", "<duration> ", masked(transcript))
 
 
-@pytest.fixture
-def fresh_pair() -> Iterator[Pair]:
-    """New nodes. Other tests add scripts that fail, which can make a node unhealthy or ban it."""
-    with pair_of() as both:
-        yield both
-
-
+@pytest.mark.long
 @pytest.mark.timeout(200)
 def test_a_node_is_healthy_only_if_its_scripts_succeed(fresh_pair: Pair) -> None:
     """Only `monitor` fails: Debian's daemon bans a node whose other events fail again and again."""
     script = '[ "$1" != monitor ] || [ ! -e /tmp/sick ] || { echo "no answer"; exit 1; }'
-    for stand in (fresh_pair.ours, fresh_pair.debian):
+    for stand in fresh_pair.running:
         stand.converse([_script("50.service", script)])
         # Our runner starts a new script with the next monitor event.
         stand.converse([_MONITOR])
@@ -188,11 +172,11 @@ def test_a_node_is_healthy_only_if_its_scripts_succeed(fresh_pair: Pair) -> None
             return cluster.tool("n0", "nodestatus", check=False).returncode
 
         stand.converse(["ctdb setvar MonitorInterval 1", "touch /tmp/sick"])
-        wait_until(f"the node with {cluster.flavour} is unhealthy", lambda: status() == 2, timeout_s=40)
+        wait_until(f"the node with {cluster.flavour} is unhealthy", lambda: status() == 2, timeout_s=LIMIT_S)
         told = cluster.tool("n0", "scriptstatus", check=False).stdout
         assert re.match(r"50\.service +ERROR +\d+\.\d{3} .*\n  OUTPUT: no answer\n", told)
         stand.converse(["rm /tmp/sick"])
-        wait_until(f"the node with {cluster.flavour} is healthy", lambda: status() == 0, timeout_s=40)
+        wait_until(f"the node with {cluster.flavour} is healthy", lambda: status() == 0, timeout_s=LIMIT_S)
 
 
 DEBIANS = [
@@ -211,11 +195,10 @@ DEBIANS = [
 ]
 
 
-def test_the_scripts_that_debian_enables_run() -> None:
-    with pair_of(events=True) as both:
-        ours, debians = (_masked(stand.converse(DEBIANS)) for stand in (both.ours, both.debian))
-        check_same(ours, debians)
-        for stand in (both.ours, both.debian):
+def test_the_scripts_that_debian_enables_run(pytestconfig, transcripts):
+    with pair_of(pytestconfig, events=True) as both:
+        check_same(*transcripts(both, lambda stand: _masked(stand.converse(DEBIANS))))
+        for stand in both.running:
             pid = stand.cluster.pid("n0")
             stand.converse([_script("50.service", 'echo "$1" >>/tmp/heard; [ "$1" != shutdown ] || exit 1')])
             stand.cluster.tool("n0", "shutdown")

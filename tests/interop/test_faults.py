@@ -4,14 +4,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 
 import pytest
 
 from ctdbpy.lab import wait_until
-from tests.interop.conftest import OUR_FLAVOUR
+from tests.interop.conftest import OUR_FLAVOUR, tiers
 from tests.interop.masks import check_same, masked
-from tests.interop.stand import USER, Stand
+from tests.interop.stand import LIMIT_S, USER, Stand
 
 _HOLDING_TRIES = 2000
 
@@ -57,9 +56,8 @@ AFTERWARDS = [
 ]
 
 
-def test_a_shutdown_and_a_new_start_say_the_same(both: tuple[Stand, Stand]) -> None:
-    said = []
-    for stand in both:
+def test_a_shutdown_and_a_new_start_say_the_same(fresh_pair, transcripts):
+    def restart(stand):
         pid = stand.cluster.pid("n0")
         before = stand.converse(SHUTDOWN)
         stand.cluster.wait_gone("n0", pid)
@@ -68,16 +66,19 @@ def test_a_shutdown_and_a_new_start_say_the_same(both: tuple[Stand, Stand]) -> N
         stand.cluster.wait_healthy()
         # Debian's daemon leaves its socket behind (connection refused), ours removes it (no such file).
         before = re.sub(r"(?<=connect\(\) failed, errno=)(111|2)$", "<either>", before, flags=re.MULTILINE)
-        said.append(masked(before + stand.converse(AFTERWARDS)))
-    check_same(*said)
-    assert "! Failed to connect to CTDB daemon (/run/ctdb/ctdbd.socket)" in said[0]
-    assert "$ ctdb pfetch kept.tdb key\nvalue\n" in said[0]
+        return masked(before + stand.converse(AFTERWARDS))
+
+    ours, debians = transcripts(fresh_pair, restart)
+    check_same(ours, debians)
+    assert "! Failed to connect to CTDB daemon (/run/ctdb/ctdbd.socket)" in ours
+    assert "$ ctdb pfetch kept.tdb key\nvalue\n" in ours
 
 
+@pytest.mark.long
 def test_an_smbd_killed_while_it_holds_a_record_lock_leaves_the_database_usable(fresh: Stand) -> None:
     fresh.serve()
     fresh.keep_busy("busy.txt")
-    status = fresh.lab.run("n0", ["smbstatus", "-p"], timeout_s=30).stdout
+    status = fresh.lab.run("n0", ["smbstatus", "-p"], timeout_s=LIMIT_S).stdout
     session = re.search(rf"^(?:0:)?(\d+) +{USER} ", status, re.MULTILINE)
     assert session, status
     pid = session[1]
@@ -86,7 +87,7 @@ def test_an_smbd_killed_while_it_holds_a_record_lock_leaves_the_database_usable(
     assert fresh.cluster.tool("n0", "ping").stdout.startswith("response from 0 ")
     fresh.cluster.tool("n0", "attach", "other.tdb")
     fresh.cluster.tool("n0", "writekey", "other.tdb", "key", "value")
-    fresh.lab.run("n0", ["kill", "-KILL", pid], timeout_s=10)
+    fresh.lab.run("n0", ["kill", "-KILL", pid], timeout_s=LIMIT_S)
     fresh.smbclient("put /etc/hosts busy.txt; get busy.txt /tmp/busy.back; rm busy.txt")
     assert (
         fresh.lab.path("c0", "/tmp/busy.back").read_bytes() == fresh.lab.path("c0", "/etc/hosts").read_bytes()
@@ -95,7 +96,7 @@ def test_an_smbd_killed_while_it_holds_a_record_lock_leaves_the_database_usable(
     wait_until(
         "nobody has a file open",
         lambda: "Dumped 0 records" in fresh.cluster.tool("n0", "catdb", "locking.tdb").stdout,
-        timeout_s=10,
+        timeout_s=LIMIT_S,
     )
 
 
@@ -105,9 +106,9 @@ def test_a_daemon_killed_amid_commits_keeps_every_commit_it_confirmed(fresh: Sta
     fresh.cluster.tool("n0", "pstore", "still.tdb", "key", "value")
     log = fresh.lab.path("n0", "/tmp/counted")
     counting = fresh.lab.spawn("n0", ["sh", "-c", COUNT], log)
-    wait_until("some commits are confirmed", lambda: len(log.read_text().split()) > 10, timeout_s=30)
+    wait_until("some commits are confirmed", lambda: len(log.read_text().split()) > 10, timeout_s=LIMIT_S)
     fresh.cluster.kill("n0")
-    assert counting.wait(timeout_s=30) != 0
+    assert counting.wait(timeout_s=LIMIT_S) != 0
     confirmed = max(int(word) for word in log.read_text().split() if word.isdigit())
     assert fresh.lab.path("n0", "/run/ctdb/ctdbd.socket").is_socket(), "the new daemon finds a stale socket"
     fresh.cluster.start("n0")
@@ -122,6 +123,7 @@ def test_a_daemon_killed_amid_commits_keeps_every_commit_it_confirmed(fresh: Sta
     assert fresh.cluster.tool("n0", "pfetch", "counter.tdb", "count").stdout == "done\n"
 
 
+@pytest.mark.long
 def test_a_second_daemon_is_refused_and_the_first_continues(fresh: Stand) -> None:
     pid = fresh.cluster.pid("n0")
     second = fresh.cluster.start_second("n0")
@@ -135,7 +137,9 @@ def test_a_second_daemon_is_refused_and_the_first_continues(fresh: Stand) -> Non
 @pytest.mark.skipif(
     OUR_FLAVOUR == "debian", reason="Debian's daemon aborts at start with one corrupt database"
 )
-@pytest.mark.parametrize("damage", ["rotten inside", "no database at all"])
+@pytest.mark.parametrize(
+    "damage", tiers(["rotten inside", "no database at all"], long=["no database at all"])
+)
 def test_a_corrupt_persistent_database_is_refused_by_name_and_the_others_attach(
     fresh: Stand, damage: str
 ) -> None:
@@ -163,32 +167,17 @@ def test_a_corrupt_persistent_database_is_refused_by_name_and_the_others_attach(
     fresh.cluster.tool("n0", "pstore", "good.tdb", "key", "more")
 
 
-@pytest.fixture
-def both() -> Iterator[tuple[Stand, Stand]]:
-    """A node of ours and one of Debian's, which a test may break."""
-    stands = Stand(OUR_FLAVOUR), Stand("debian")
-    try:
-        for stand in stands:
-            stand.begin()
-        for stand in stands:
-            stand.cluster.wait_healthy()
-        yield stands
-    finally:
-        for stand in stands:
-            stand.end()
-
-
 def _stop_while_holding(stand: Stand, pid: str) -> None:
     """SIGSTOP smbd again and again until it is stopped while it holds the lock of a record in locking.tdb."""
     for _ in range(_HOLDING_TRIES):
-        stand.lab.run("n0", ["kill", "-STOP", pid], timeout_s=10)
+        stand.lab.run("n0", ["kill", "-STOP", pid], timeout_s=LIMIT_S)
         if pid in _holders(stand):
             return
-        stand.lab.run("n0", ["kill", "-CONT", pid], timeout_s=10)
+        stand.lab.run("n0", ["kill", "-CONT", pid], timeout_s=LIMIT_S)
     pytest.fail(f"smbd was never caught with a record locked, in {_HOLDING_TRIES} tries")
 
 
 def _holders(stand: Stand) -> set[str]:
     """The processes that hold a chain of locking.tdb, from the robust mutexes in its file."""
     argv = ["/usr/libexec/ctdb/tdb_mutex_check", "/var/lib/ctdb/volatile/locking.tdb.0"]
-    return set(re.findall(r"pid=(\d+)", stand.lab.run("n0", argv, timeout_s=10).stdout))
+    return set(re.findall(r"pid=(\d+)", stand.lab.run("n0", argv, timeout_s=LIMIT_S).stdout))

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.interop.conftest import tiers
 from tests.unit.daemon.conftest import LIMIT_S
 
 _CARRIER = """#!/bin/sh
@@ -55,6 +56,8 @@ LINES = [
     "all",
     "-z all hostname",
 ]
+#: One line for each way to choose nodes and to run a command.
+_IN_THE_GATE = {"0,2-3 hostname", "ok hostname", "any hostname", "9 hostname", "all fail", "-p all hostname"}
 
 
 @pytest.fixture
@@ -86,7 +89,7 @@ def _say(program: list[str], line: str, environ: dict[str, str]) -> tuple[int, s
     return done.returncode, "\n".join(sorted(lines) if line.startswith("-p") else lines)
 
 
-@pytest.mark.parametrize("line", LINES)
+@pytest.mark.parametrize("line", tiers(LINES, long=set(LINES) - _IN_THE_GATE))
 def test_both_onnodes_do_the_same(line: str, environ: dict[str, str]) -> None:
     ours = _say([sys.executable, "-m", "ctdbpy.cli.onnode"], line, environ)
     assert ours == _say(["/usr/bin/onnode"], line, environ)

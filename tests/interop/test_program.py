@@ -3,55 +3,65 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from ctdbpy.lab.services import PATIENT
+from tests.interop.conftest import tiers
 from tests.interop.masks import check_same
-from tests.interop.programs import Talk
+from tests.interop.programs import Talk, in_process
+from tests.interop.stand import TUNABLES
 from tests.interop.test_tool import CONVERSATIONS
-from tests.unit.daemon.conftest import Daemon, own_network
+from tests.unit.daemon.conftest import Daemon, own_network, wait_until
 
 _CONF = "[legacy]\nrealtime scheduling = false\n"
 
 
-def start_nodes(base: Path, nodes: int, addresses: str = "") -> list[Daemon]:
-    base.mkdir()
-    net, port = own_network()
-    members = [f"{net}.{number + 1}" for number in range(nodes)]
-    daemons = [Daemon(base / f"n{pnn}", members, pnn, port, _CONF) for pnn in range(nodes)]
+@contextlib.contextmanager
+def clusters(folders, nodes, addresses=""):
+    """Start a cluster of our daemons in each folder, and wait until all are healthy."""
+    tunables = "".join(f"{name}={value}\n" for name, value in (TUNABLES | PATIENT).items())
+    with contextlib.ExitStack() as stack:
+        made = []
+        for base in folders:
+            base.mkdir()
+            net, port = own_network()
+            members = [f"{net}.{number + 1}" for number in range(nodes)]
+            made.append([Daemon(base / f"n{pnn}", members, pnn, port, _CONF) for pnn in range(nodes)])
+            for daemon in made[-1]:
+                (daemon.base / "public_addresses").write_text(addresses)
+                (daemon.base / "ctdb.tunables").write_text(tunables)
+                (daemon.base / "events" / "legacy").mkdir(parents=True)
+                (daemon.base / "share" / "events" / "legacy").mkdir(parents=True)
+                daemon.spawn()
+                stack.callback(daemon.end, signal.SIGKILL)
+        for daemons in made:
+            _wait_healthy(daemons)
+        yield made
+
+
+def _wait_healthy(daemons):
+    """Wait until each node sees all nodes healthy, and the addresses are distributed."""
+
+    def succeeds(daemon, *words):
+        return in_process(words, {"CTDB_TEST_MODE": "1", "CTDB_BASE": str(daemon.base)})[0] == 0
+
     for daemon in daemons:
-        (daemon.base / "public_addresses").write_text(addresses)
-        (daemon.base / "ctdb.tunables").write_text(
-            "RerecoveryTimeout=1\nElectionTimeout=1\nVacuumInterval=99999\n"
-        )
-        (daemon.base / "events" / "legacy").mkdir(parents=True)
-        (daemon.base / "share" / "events" / "legacy").mkdir(parents=True)
-        daemon.spawn()
-    return daemons
+        daemon.wait_serving()
+        daemon.wait_log("own flags UNHEALTHY -> OK")
+    wait_until(lambda: all(succeeds(each, "nodestatus", "all") for each in daemons), "all nodes are healthy")
+    assert succeeds(daemons[0], "ipreallocate")
 
 
 def _pair(base: Path, nodes: int, addresses: str = "") -> Iterator[tuple[Talk, Talk]]:
     """Debian's program and ours, each with a cluster of its own."""
-    started: list[Daemon] = []
-    try:
-        talks = []
-        for program in ("debian", "ours"):
-            daemons = start_nodes(base / program, nodes, addresses)
-            started += daemons
-            talks.append(Talk(daemons, program, base / f"{program}.tmp"))
-        for daemon in started:
-            daemon.wait_serving()
-            daemon.wait_log("own flags UNHEALTHY -> OK")
-        debians, ours = talks
-        yield debians, ours
-    finally:
-        for daemon in started:
-            assert daemon.process is not None
-            daemon.process.kill()
-            daemon.wait()
+    with clusters([base / "debian", base / "ours"], nodes, addresses) as (debians, ours):
+        yield Talk(debians, "debian", base / "debian.tmp"), Talk(ours, "ours", base / "ours.tmp")
 
 
 @pytest.fixture(scope="module")
@@ -59,8 +69,9 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Talk, Talk
     yield from _pair(tmp_path_factory.mktemp("alone"), 1)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Talk, Talk]]:
+    """New clusters for each test: the conversations ban nodes, move addresses and remove files."""
     addresses = "192.0.2.10/24 lo\n192.0.2.9/24 lo\n2001:db8::7/64 lo\n"
     yield from _pair(tmp_path_factory.mktemp("three"), 3, addresses)
 
@@ -202,7 +213,7 @@ CLUSTER = {
 }
 
 
-@pytest.mark.parametrize("topic", CLUSTER)
+@pytest.mark.parametrize("topic", tiers(CLUSTER, long=["nodes", "states", "tickles", "the nodes file"]))
 def test_both_programs_print_the_same_on_three_nodes(three: tuple[Talk, Talk], topic: str) -> None:
     debians, ours = (_without_leader(talk.hold(CLUSTER[topic])) for talk in three)
     check_same(ours, debians)

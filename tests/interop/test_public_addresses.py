@@ -3,35 +3,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
 from ctdbpy.lab import wait_until
 from tests.cluster.test_addresses_host import Holder
-from tests.interop.stand import LOGIN, Stand
+from tests.interop.conftest import started, tiers
+from tests.interop.stand import LIMIT_S, LOGIN, Stand
 
 ADDRESS = "10.78.0.200"
 PORT = 445
 
 
-@pytest.fixture(scope="module")
-def stand() -> Iterator[Stand]:
-    stand = Stand("ctdbpy")
-    stand.begin()
-    try:
-        stand.cluster.wait_healthy()
+@pytest.fixture
+def stand():
+    with started(["ctdbpy"]) as (stand,):
         stand.serve()
         yield stand
-    finally:
-        stand.end()
 
 
-@pytest.mark.parametrize("deed", ["kill", "remove"])
+@pytest.mark.parametrize("deed", tiers(["kill", "remove"], long=["kill"]))
 def test_smbd_outlives_the_end_of_its_connections(stand: Stand, deed: str) -> None:
     lab = stand.lab
     parent = stand.samba.pid("n0")
-    lab.run("c0", ["sed", "-i", "/n0-moving/d", "/etc/hosts"], timeout_s=5)
     hosts = lab.path("c0", "/etc/hosts")
     hosts.write_text(hosts.read_text() + f"{ADDRESS} n0-moving-pub\n")
     holder = Holder(lab, "n0")
@@ -44,12 +37,12 @@ def test_smbd_outlives_the_end_of_its_connections(stand: Stand, deed: str) -> No
         else:
             assert holder.do("remove", ADDRESS) == ""
             holder.take(ADDRESS, 24)
-        wait_until("the connection is gone", lambda: not _connections(stand), timeout_s=10)
+        wait_until("the connection is gone", lambda: not _connections(stand), timeout_s=LIMIT_S)
         # The open file is released: another client can open it exclusively.
         again = stand.hold(f"{deed}.txt", node="n0-moving")
         assert stand.samba.pid("n0") == parent
         listed = lab.run(
-            "c0", ["smbclient", f"//{ADDRESS}/share", "-U", LOGIN, "-c", "ls"], timeout_s=20
+            "c0", ["smbclient", f"//{ADDRESS}/share", "-U", LOGIN, "-c", "ls"], timeout_s=LIMIT_S
         ).stdout
         assert f"{deed}.txt" in listed
         for each in (client, again):
@@ -63,4 +56,4 @@ def test_smbd_outlives_the_end_of_its_connections(stand: Stand, deed: str) -> No
 def _connections(stand: Stand) -> int:
     """smbd's connections at the address."""
     wanted = ["ss", "-Htn", "state", "established", "src", ADDRESS, "sport", "=", f":{PORT}"]
-    return len(stand.lab.run("n0", wanted, timeout_s=5).stdout.splitlines())
+    return len(stand.lab.run("n0", wanted, timeout_s=LIMIT_S).stdout.splitlines())

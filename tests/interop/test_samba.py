@@ -13,7 +13,7 @@ import pytest
 from ctdbpy.lab import wait_until
 from tests.interop.conftest import Pair
 from tests.interop.masks import check_same, masked
-from tests.interop.stand import USER, Stand
+from tests.interop.stand import LIMIT_S, USER, Stand
 
 FILES = 1000
 # File sizes: empty, tiny, around a block, around smbclient's largest request, and larger.
@@ -66,11 +66,12 @@ USERS = [
 @pytest.fixture(scope="module")
 def served(pair: Pair) -> Pair:
     """The pair, with smbd on both."""
-    pair.debian.serve()
-    pair.ours.serve()
+    for stand in pair.running:
+        stand.serve()
     return pair
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_thousand_files_of_mixed_sizes_are_read_back_unchanged(served: Pair) -> None:
     stand = served.ours
@@ -91,64 +92,73 @@ def test_a_thousand_files_of_mixed_sizes_are_read_back_unchanged(served: Pair) -
     assert _sums(stand.lab.path("n0", "/cluster/share/many")) == sums
 
 
-def test_smbstatus_shows_sessions_shares_and_open_files(served: Pair) -> None:
-    shown = []
-    for stand in (served.ours, served.debian):
+def test_smbstatus_shows_sessions_shares_and_open_files(served, transcripts):
+    def show(stand):
+        # The smbd of an earlier client ends a moment after that client.
+        wait_until("there is no session", lambda: "<id>" not in _smbstatus(stand), timeout_s=LIMIT_S)
         holder = stand.hold("held.txt")
-        shown.append(_smbstatus(stand))
+        shown = _smbstatus(stand)
         holder.kill()
-        gone = "nobody holds a file"
-        wait_until(gone, lambda stand=stand: "held.txt" not in _smbstatus(stand), timeout_s=10)  # type: ignore[misc]
-    check_same(*shown)
-    assert re.search(rf"^<id> +{USER} ", shown[0], re.MULTILINE), "the session"
-    assert re.search(r"^share +<id> +10\.78\.0\.101 ", shown[0], re.MULTILINE), "the share"
-    assert re.search(r"DENY_ALL .* /cluster/share +held\.txt ", shown[0]), "the open file"
+        wait_until("nobody holds a file", lambda: "held.txt" not in _smbstatus(stand), timeout_s=LIMIT_S)
+        return f"$ smbstatus\n{shown}"
+
+    ours, debians = transcripts(served, show)
+    check_same(ours, debians)
+    assert re.search(rf"^<id> +{USER} ", ours, re.MULTILINE), "the session"
+    assert re.search(r"^share +<id> +10\.78\.0\.101 ", ours, re.MULTILINE), "the share"
+    assert re.search(r"DENY_ALL .* /cluster/share +held\.txt ", ours), "the open file"
 
 
 def test_every_samba_process_answers_a_ping(served: Pair) -> None:
     stand = served.ours
     stand.smbclient("ls")
-    said = stand.lab.run("n0", ["smbcontrol", "all", "ping"], timeout_s=30).stdout.splitlines()
+    said = stand.lab.run("n0", ["smbcontrol", "all", "ping"], timeout_s=LIMIT_S).stdout.splitlines()
     assert all(re.fullmatch(r"PONG from pid 0:\d+", line) for line in said)
-    running = stand.lab.run("n0", ["pgrep", "-x", "smbd"], timeout_s=10).stdout.split()
+    running = stand.lab.run("n0", ["pgrep", "-x", "smbd"], timeout_s=LIMIT_S).stdout.split()
     assert {f"PONG from pid 0:{pid}" for pid in running} <= set(said)
 
 
 def test_a_message_reaches_one_process(served: Pair) -> None:
     stand = served.ours
     pid = str(stand.samba.pid("n0"))
-    stand.lab.run("n0", ["smbcontrol", pid, "debug", "3"], timeout_s=30)
-    said = stand.lab.run("n0", ["smbcontrol", pid, "debuglevel"], timeout_s=30).stdout
+    stand.lab.run("n0", ["smbcontrol", pid, "debug", "3"], timeout_s=LIMIT_S)
+    said = stand.lab.run("n0", ["smbcontrol", pid, "debuglevel"], timeout_s=LIMIT_S).stdout
     assert said.startswith(f"PID 0:{pid}: all:3 ")
-    stand.lab.run("n0", ["smbcontrol", pid, "debug", "1"], timeout_s=30)
+    stand.lab.run("n0", ["smbcontrol", pid, "debug", "1"], timeout_s=LIMIT_S)
 
 
 def test_the_daemon_knows_smbd_as_a_process(served: Pair) -> None:
-    for stand in (served.ours, served.debian):
+    for stand in served.running:
         pid = stand.samba.pid("n0")
         said = stand.cluster.tool("n0", "process-exists", str(pid))
         assert said.stdout == f"PID {pid} exists\n"
 
 
-def test_the_registry_database_has_the_same_content(served: Pair) -> None:
-    ours, debians = (masked(stand.converse(REGISTRY)) for stand in (served.ours, served.debian))
+def test_the_registry_database_has_the_same_content(served, transcripts):
+    ours, debians = transcripts(served, lambda stand: masked(stand.converse(REGISTRY)))
     check_same(ours, debians)
     assert 'Value      = "changed"' in ours
 
 
 def test_a_share_from_the_registry_is_served(served: Pair) -> None:
     stand = served.ours
-    stand.lab.run("n0", ["mkdir", "-p", "-m", "1777", "/cluster/late"], timeout_s=10)
-    stand.lab.run("n0", ["net", "conf", "addshare", "late", "/cluster/late", "writeable=y"], timeout_s=30)
-    stand.smbclient("put /etc/hosts hosts", share="late")
+    stand.lab.run("n0", ["mkdir", "-p", "-m", "1777", "/cluster/late"], timeout_s=LIMIT_S)
+    stand.lab.run(
+        "n0", ["net", "conf", "addshare", "late", "/cluster/late", "writeable=y"], timeout_s=LIMIT_S
+    )
+    try:
+        stand.smbclient("put /etc/hosts hosts", share="late")
+    finally:
+        # Another test lists all shares.
+        stand.lab.run("n0", ["net", "conf", "delshare", "late"], timeout_s=LIMIT_S)
     assert (
         stand.lab.path("n0", "/cluster/late/hosts").read_bytes()
         == stand.lab.path("c0", "/etc/hosts").read_bytes()
     )
 
 
-def test_the_user_database_has_the_same_content(served: Pair) -> None:
-    ours, debians = (masked(stand.converse(USERS)) for stand in (served.ours, served.debian))
+def test_the_user_database_has_the_same_content(served, transcripts):
+    ours, debians = transcripts(served, lambda stand: masked(stand.converse(USERS)))
     check_same(ours, debians)
 
 
@@ -156,23 +166,23 @@ def test_a_user_logs_in_with_the_right_password_only(served: Pair) -> None:
     stand = served.ours
     assert "blocks available" in stand.smbclient("ls")
     argv = ["smbclient", "//n0-pub/share", "-U", f"{USER}%wrong", "-c", "ls"]
-    refused = stand.lab.run("c0", argv, timeout_s=30, check=False)
+    refused = stand.lab.run("c0", argv, timeout_s=LIMIT_S, check=False)
     assert refused.returncode == 1
     assert "NT_STATUS_LOGON_FAILURE" in refused.stdout + refused.stderr
 
 
-def test_samba_opened_the_same_databases(served: Pair) -> None:
-    wanted = re.compile(
-        r"\|(?!0x\w+\|(?:tool|counted|reset|moved|kept|copied|loose|flags|volatile|persistent|replicated))"
-    )
-    maps = []
-    for stand in (served.ours, served.debian):
-        rows = stand.cluster.tool("n0", "-X", "getdbmap").stdout.splitlines()
-        maps.append(sorted(row for row in rows if wanted.match(row)))
-    assert maps[0] == maps[1]
-    assert len(maps[0]) > 12
+def test_samba_opened_the_same_databases(served, transcripts):
+    def list_databases(stand):
+        # Samba opens some databases only for a client that opens a file.
+        stand.smbclient("put /etc/hosts opened.txt; rm opened.txt")
+        return masked(stand.converse(["ctdb -X getdbmap | sort"]))
+
+    ours, debians = transcripts(served, list_databases)
+    check_same(ours, debians)
+    assert ours.count("\n|") > 12
 
 
+@pytest.mark.long
 @pytest.mark.timeout(_SUITE_LIMIT_S + 60)
 @pytest.mark.parametrize("suite", SUITES)
 def test_smbtorture_gives_the_same_verdicts(served: Pair, suite: str) -> None:
@@ -193,7 +203,7 @@ def _sums(folder: Path) -> dict[str, str]:
 
 
 def _smbstatus(stand: Stand) -> str:
-    said = stand.lab.run("n0", ["smbstatus"], timeout_s=30).stdout
+    said = stand.lab.run("n0", ["smbstatus"], timeout_s=LIMIT_S).stdout
     said = re.sub(r"(?m)^(0:)?\d+ +(?=\S)", "<id> ", said)
     said = re.sub(r"(?<=^share) +(0:)?\d+ +", " <id> ", said, flags=re.MULTILINE)
     return re.sub(r":\d+\)", ":<port>)", masked(said))

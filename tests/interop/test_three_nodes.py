@@ -8,7 +8,6 @@ import itertools
 import os
 import re
 import termios
-from collections.abc import Iterator
 
 import pytest
 
@@ -16,7 +15,7 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab import wait_until
 from tests.interop.conftest import Pair, pair_of
 from tests.interop.masks import check_same, masked
-from tests.interop.stand import LOGIN, USER, Stand
+from tests.interop.stand import LIMIT_S, LOGIN, USER, Stand
 
 SUITES = {"smb2.lock": 20, "smb2.oplock": 40}
 _SUITE_LIMIT_S = 300
@@ -73,28 +72,29 @@ BANS = [
 
 
 @pytest.fixture(scope="module")
-def trio() -> Iterator[Pair]:
-    """Three nodes of each flavour, smbd on all."""
+def trio(pytestconfig):
+    """Three nodes on each side, smbd on all."""
     # With SMB1, too: only its UNIX extensions let smbclient lock a byte range.
-    with pair_of(nodes=3, options={"server min protocol": "NT1"}) as both:
-        both.ours.serve()
-        both.debian.serve()
+    with pair_of(pytestconfig, nodes=3, options={"server min protocol": "NT1"}) as both:
+        for stand in both.running:
+            stand.serve()
         yield both
 
 
-def test_the_tool_prints_the_same_about_three_nodes(trio: Pair) -> None:
-    for host in ("n0", "n2"):
-        said = [masked(stand.converse(TALK, host)) for stand in (trio.ours, trio.debian)]
+def test_the_tool_prints_the_same_about_three_nodes(trio, transcripts):
+    def talk(stand):
+        said = masked(stand.converse(TALK, "n0") + stand.converse(TALK, "n2"))
         # Which node leads is random.
-        ours, debians = (re.sub(r"(?<=^Leader:)[0-2]$", "<node>", each, flags=re.MULTILINE) for each in said)
-        check_same(ours, debians)
+        return re.sub(r"(?<=^Leader:)[0-2]$", "<node>", said, flags=re.MULTILINE)
+
+    check_same(*transcripts(trio, talk))
 
 
-def test_the_tool_bans_and_unbans_with_the_same_output(trio: Pair) -> None:
-    ours, debians = (masked(stand.converse(BANS, "n0")) for stand in (trio.ours, trio.debian))
-    check_same(ours, debians)
-    for stand in (trio.ours, trio.debian):
-        stand.cluster.wait_healthy()
+def test_the_tool_bans_and_unbans_with_the_same_output(pytestconfig, transcripts):
+    with pair_of(pytestconfig, nodes=3) as both:
+        check_same(*transcripts(both, lambda stand: masked(stand.converse(BANS))))
+        for stand in both.running:
+            stand.cluster.wait_healthy()
 
 
 def test_a_commit_on_one_node_is_read_on_all(trio: Pair) -> None:
@@ -134,10 +134,10 @@ def test_a_file_held_through_one_node_is_refused_through_the_others(trio: Pair) 
     holder = stand.hold("mine.txt", node="n1")
     for node in ("n0", "n2"):
         with_the_file = ["smbclient", f"//{node}-pub/share", "-U", LOGIN, "-c", "put /etc/hosts mine.txt"]
-        refused = stand.lab.run("c0", with_the_file, timeout_s=30, check=False)
+        refused = stand.lab.run("c0", with_the_file, timeout_s=LIMIT_S, check=False)
         assert "NT_STATUS_SHARING_VIOLATION" in refused.stdout + refused.stderr
     holder.kill()
-    wait_until("the file is free", lambda: "mine.txt" not in _smbstatus(stand, "n0"), timeout_s=10)
+    wait_until("the file is free", lambda: "mine.txt" not in _smbstatus(stand, "n0"), timeout_s=LIMIT_S)
     stand.smbclient("put /etc/hosts mine.txt; rm mine.txt", node="n2")
 
 
@@ -185,13 +185,17 @@ def test_every_samba_process_of_the_cluster_answers_a_ping(trio: Pair) -> None:
     }
 
 
+@pytest.mark.parametrize("case", ["smb2.read.eof", "smb2.lock.contend", "smb2.oplock.exclusive2"])
+def test_a_case_of_smbtorture_succeeds_over_three_nodes(trio, case):
+    """One case of each suite. None of them expects an answer within a fixed time."""
+    _torture(trio.ours, case).wait(timeout_s=_SUITE_LIMIT_S)
+    assert list(trio.ours.verdicts(case).values()) == ["success"]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("suite", SUITES)
 def test_smbtorture_over_three_nodes_gives_the_same_verdicts(trio: Pair, suite: str) -> None:
-    runs = []
-    for stand in (trio.ours, trio.debian):
-        shares = "".join(f"//{node}-pub/share\n" for node in stand.lab.nodes)
-        stand.lab.path("c0", "/tmp/shares").write_text(shares)
-        runs.append(stand.torture(suite, "--unclist=/tmp/shares"))
+    runs = [_torture(stand, suite) for stand in trio.running]
     for run in runs:
         run.wait(timeout_s=_SUITE_LIMIT_S)
     ours, debians = trio.ours.verdicts(suite), trio.debian.verdicts(suite)
@@ -199,8 +203,15 @@ def test_smbtorture_over_three_nodes_gives_the_same_verdicts(trio: Pair, suite: 
     assert len(ours) >= SUITES[suite]
 
 
+def _torture(stand, suite):
+    """Start smbtorture with connections to all nodes."""
+    shares = "".join(f"//{node}-pub/share\n" for node in stand.lab.nodes)
+    stand.lab.path("c0", "/tmp/shares").write_text(shares)
+    return stand.torture(suite, "--unclist=/tmp/shares")
+
+
 def _smbstatus(stand: Stand, host: str) -> str:
-    return stand.lab.run(host, ["smbstatus"], timeout_s=30).stdout
+    return stand.lab.run(host, ["smbstatus"], timeout_s=LIMIT_S).stdout
 
 
 _serial = itertools.count()
@@ -221,7 +232,9 @@ class _Locker:
         try:
             self._say("posix")
             self._say("posix_open locked.txt 0644")
-            opened = wait_until("it is open", lambda: re.search(r"fnum (\d+)", self._news()), timeout_s=20)
+            opened = wait_until(
+                "it is open", lambda: re.search(r"fnum (\d+)", self._news()), timeout_s=LIMIT_S
+            )
         except BaseException:
             self.__exit__()
             raise
@@ -246,7 +259,7 @@ class _Locker:
         # smbclient prints nothing when a lock is granted. The answer to the next command shows it.
         os.write(self._commands, b"pwd\n")
 
-    def wait_locked(self, *, timeout_s: float = 20) -> None:
+    def wait_locked(self, *, timeout_s: float = LIMIT_S) -> None:
         """Wait until the last requested lock is granted."""
         wait_until("the lock is granted", lambda: "Current directory" in self._news(), timeout_s=timeout_s)
         assert "lock failed" not in self._news()
@@ -257,7 +270,7 @@ class _Locker:
     def _say(self, line: str) -> None:
         os.write(self._commands, f"{line}\n".encode())
         # smbclient reads all available input, but then waits for more before it runs the second line.
-        wait_until(f"smbclient has read '{line}'", self._has_read_all, timeout_s=20, pause_s=0.005)
+        wait_until(f"smbclient has read '{line}'", self._has_read_all, timeout_s=LIMIT_S, pause_s=0.005)
 
     def _has_read_all(self) -> bool:
         waiting = bytearray(4)

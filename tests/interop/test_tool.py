@@ -247,15 +247,14 @@ COUNTERS = [
 
 
 @pytest.mark.parametrize("topic", CONVERSATIONS)
-def test_the_tool_prints_the_same_with_both_daemons(pair: Pair, topic: str) -> None:
-    lines = CONVERSATIONS[topic]
-    ours, debians = (masked(stand.converse(lines)) for stand in (pair.ours, pair.debian))
-    check_same(ours, debians)
+def test_the_tool_prints_the_same_with_both_daemons(request, transcripts, topic):
+    # This topic lists all databases, so it must not see those of other tests.
+    both = request.getfixturevalue("fresh_pair" if topic == "attach and detach" else "pair")
+    check_same(*transcripts(both, lambda stand: masked(stand.converse(CONVERSATIONS[topic]))))
 
 
-def test_statistics_have_the_same_rows(pair: Pair) -> None:
-    ours, debians = (outline(stand.converse(COUNTERS)) for stand in (pair.ours, pair.debian))
-    check_same(ours, debians)
+def test_statistics_have_the_same_rows(pair, transcripts):
+    check_same(*transcripts(pair, lambda stand: outline(stand.converse(COUNTERS))))
 
 
 def test_a_reset_clears_the_counters(pair: Pair) -> None:
@@ -277,12 +276,13 @@ def test_the_memory_report_looks_like_a_talloc_report(pair: Pair) -> None:
         r"| +.+ contains +\d+ bytes in +\d+ blocks \(ref -?\d+\)( 0x[0-9a-f]+)?"
         r"| +reference to: .+"
     )
-    for stand in (pair.debian, pair.ours):
+    for stand in pair.running:
         report = stand.cluster.tool("n0", "dumpmemory").stdout.splitlines()
         assert len(report) >= 10
         assert [line for line in report if not wanted.fullmatch(line)] == []
 
 
+@pytest.mark.long
 def test_a_backup_of_either_flavour_restores_on_the_other(pair: Pair) -> None:
     fill = ["ctdb attach moved.tdb persistent", """printf '"a" "1"\\n"b" "2"\\n' | ctdb ptrans moved.tdb"""]
     for giver, taker in ((pair.ours, pair.debian), (pair.debian, pair.ours)):
