@@ -411,7 +411,7 @@ def one_node(**changes: Any) -> NodeConfig:
 def several_nodes(count: int, pnn: int = 0, **changes: Any) -> NodeConfig:
     """The configuration of one of several nodes."""
     nodes = tuple(NodeAddress(number, f"10.0.0.{number + 1}") for number in range(count))
-    return one_node(pnn=pnn, nodes=nodes, **changes)
+    return one_node(**({"pnn": pnn, "nodes": nodes} | changes))
 
 
 def of_kind(effects: list[Effect], kind: type[Any]) -> list[Any]:
