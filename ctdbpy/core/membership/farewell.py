@@ -17,7 +17,7 @@ from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.errors import ProtocolError
-from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag
+from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RECONFIGURE
 from ctdbpy.wire.structures import VnnMap
@@ -26,6 +26,7 @@ from ctdbpy.wire.structures import VnnMap
 LIMIT_S: Final = 3.0
 #: How often to look whether another node is still active.
 LOOK_S: Final = 0.2
+_ASKED: Final = (Control.GETVNNMAP, Control.GET_RECMODE)
 
 
 class Farewell:
@@ -71,14 +72,18 @@ class Farewell:
         self._recovered.resolve(None)
 
     async def _is_left_out(self) -> bool:
-        """Whether the recovery that is done was one without this node. An earlier one may have ended last."""
+        """True if a recovery without this node is done. An earlier one may have ended last."""
         self._recovered = Promise()
         if self._state.own.is_remote:
             # It is in no map. The leader fetches its records before each recovery.
             return self._was_told
         if self._state.leader in (NOBODY, self._state.pnn):
             return False
-        reply = await self._routing.call(self._state.leader, Control.GETVNNMAP, timeout_s=LOOK_S)
+        # The leader has the new map before it fetches any record. So it must also have left recovery mode.
+        asked = [self._routing.call(self._state.leader, each, timeout_s=LOOK_S) for each in _ASKED]
+        reply, recmode = [await answer for answer in asked]
+        if recmode.status != RecoveryMode.NORMAL:
+            return False
         try:
             return reply.is_good and self._state.pnn not in VnnMap.unpack(reply.data).map
         except ProtocolError:

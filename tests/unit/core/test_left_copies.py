@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.effects import Log
+from ctdbpy.core.effects import Exit, Log
+from ctdbpy.core.inputs import ShutdownAsked
 from ctdbpy.core.leader.left_copies import that_count
+from ctdbpy.core.membership.farewell import LIMIT_S
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.requests import Reply
 from ctdbpy.wire.constants import INVALID_GENERATION, RunState
@@ -145,3 +147,28 @@ def test_a_node_that_loses_its_lease_while_it_starts_does_not_trust_its_copies()
     cluster.cut(0, 1)
     cluster.cut(0, 2)
     assert not state.membership.trusted_generations
+
+
+def test_a_node_that_shuts_down_stays_until_a_slow_recovery_has_its_last_changes():
+    cluster = running()
+    change(cluster, 0, b"k", b"only here")
+    cluster.nodes[1].hold_jobs = True
+    cluster.give(0, ShutdownAsked("a test"))
+    cluster.advance(1)
+    assert not of_kind(cluster.nodes[0].effects, Exit)
+    cluster.release(1)
+    assert of_kind(cluster.nodes[0].effects, Exit)
+    cluster.kill(0)
+    cluster.advance(3)
+    agree(cluster, 1, 2)
+    assert stored(cluster, 1, VOLATILE)[b"k"].endswith(b"only here")
+
+
+def test_a_shutdown_ends_although_the_others_do_not_recover():
+    cluster = running()
+    cluster.nodes[2].hold_jobs = True
+    cluster.give(0, ShutdownAsked("a test"))
+    cluster.advance(LIMIT_S - 0.5)
+    assert not of_kind(cluster.nodes[0].effects, Exit)
+    cluster.advance(1)
+    assert of_kind(cluster.nodes[0].effects, Exit)
