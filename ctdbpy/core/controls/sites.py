@@ -38,15 +38,17 @@ async def _stand_by(components: Components, request: Request, srvid: int) -> Rep
     state.set_recmode(RecoveryMode.ACTIVE, f"node {request.pnn} asks for it")
     copies = [_describe(components, each, request.pnn, srvid) for each in state.databases.values()]
     described = await components.runner.gather("stand by", copies)
-    if not srvid and (state.lease.suspended or any(each.is_invalid for each in state.databases.values())):
-        await _end_transactions(components)
+    if not srvid:
+        was_left_out = state.lease.suspended or any(each.is_invalid for each in state.databases.values())
+        await _note_transactions(components)
+        if was_left_out:
+            _end_transactions(state)
     return Reply(data=RemoteCopies(tuple(described)).pack())
 
 
-async def _end_transactions(components: Components) -> None:
-    """Disconnect the clients that were in a transaction when this node was suspended or left out.
+async def _note_transactions(components: Components) -> None:
+    """Note which clients hold a transaction lock, before the leader wipes this node's copy of the locks.
 
-    Other nodes may have committed since, so these clients may have read old records.
     Samba and the `ctdb` tool have different formats for the lock. Both name its holder by a pid of 64 bits.
     """
     state = components.state
@@ -56,10 +58,28 @@ async def _end_transactions(components: Components) -> None:
             return
         key = transaction_lock_key(database.db_id)
         outcome = await components.jobs.start(JobKind.FETCH, locks.db_id, key, session=locks.session).ended
+        lock = outcome.data[RecordHeader.SIZE :]
+        if not lock and not (outcome.data and RecordHeader.unpack(outcome.data).dmaster == state.pnn):
+            # The lock has not been here since the last wipe, so its holder has not released it.
+            continue
         for client in state.clients.values():
-            if client.pid and U64.pack(client.pid) in outcome.data[RecordHeader.SIZE :]:
-                reason = f"its lock for a transaction on {database.name!r} has ended with this node's lease"
-                state.emit(DropClient(client.client_id, reason))
+            if client.pid and U64.pack(client.pid) in lock:
+                client.transactions.add(database.db_id)
+            else:
+                client.transactions.discard(database.db_id)
+
+
+def _end_transactions(state: State) -> None:
+    """Disconnect the clients that were in a transaction when this node was suspended or left out.
+
+    Other nodes may have committed since, so these clients may have read old records.
+    """
+    for client in state.clients.values():
+        for db_id in sorted(client.transactions):
+            name = state.databases[db_id].name
+            reason = f"its lock for a transaction on {name!r} has ended with this node's lease"
+            state.emit(DropClient(client.client_id, reason))
+        client.transactions.clear()
 
 
 async def _describe(components: Components, database: Database, leader: int, srvid: int) -> RemoteCopy:

@@ -154,6 +154,7 @@ class Commits:
             try:
                 reply = await self._routing.call(state.leader, Control.COMMIT_HERE, buffer)
                 if reply.is_good and await self._arrives(database, number_after(buffer) or 0, generation):
+                    client.transactions.discard(database.db_id)
                     return OK
             finally:
                 database.committing = 0

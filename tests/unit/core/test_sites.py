@@ -341,6 +341,20 @@ def test_a_remote_client_is_disconnected_if_its_transaction_lock_has_ended_with_
     assert dropped_after_outage(with_transaction()) == [1]
 
 
+@pytest.mark.parametrize(("then", "dropped"), [("waits", [1]), ("commits", []), ("cancels", [])])
+def test_a_remote_node_knows_an_open_transaction_after_a_recovery_has_wiped_its_locks(then, dropped):
+    cluster = with_transaction()
+    cluster.recover()
+    cluster.advance(3)
+    assert not stored(cluster, REMOTE, LOCKS)
+    assert not cluster.dropped(REMOTE), "a recovery alone ends no transaction"
+    if then == "commits":
+        assert cluster.ask(REMOTE, Control.TRANS3_COMMIT, commit(2))[0] == 0
+    elif then == "cancels":
+        set_transaction_lock(cluster, b"")
+    assert dropped_after_outage(cluster) == dropped
+
+
 @pytest.mark.parametrize("opcode", [Control.STAND_BY, Control.SET_REMOTE_MEMBERS, Control.RECLAIM])
 def test_a_client_cannot_stop_or_dismiss_a_remote_node(opcode):
     cluster = TwoSites()
