@@ -366,10 +366,10 @@ class Addresses:
             wanted = listed.pop(entry.address, None)
             if wanted is None:
                 self.delete(entry)
-            elif (wanted.prefix, wanted.interfaces) != (entry.prefix, entry.interfaces):
+                continue
+            entry.is_leaving = False
+            if (wanted.prefix, wanted.interfaces) != (entry.prefix, entry.interfaces):
                 self.table.change(entry, wanted)
-            elif entry.is_leaving:
-                entry.is_leaving = False
         if listed:
             self._state.send_message(BROADCAST_CONNECTED, SRVID_REBALANCE_NODE, U32.pack(self._state.pnn))
         problems = [problem for each in listed.values() if (problem := self.add(each))]

@@ -486,3 +486,76 @@ def test_unhealthy_nodes_have_no_available_addresses() -> None:
     harness.node.components.flags.change_own(NodeFlag.UNHEALTHY, NodeFlag(0), "a test")
     assert available(harness) == set()
     assert harness.node.components.addresses.obstacle() == ""
+
+
+def test_a_stopped_node_retries_until_the_host_has_removed_its_address():
+    harness = alone()
+    take(harness)
+    harness.host.stuck.add(ONE)
+    harness.send(7, Control.STOP_NODE)
+    harness.advance(3)
+    assert ONE in harness.host.carried
+    assert "releaseip" not in [each.name for each in harness.events]
+    harness.host.stuck.clear()
+    harness.advance(3)
+    assert harness.host.carried == {}
+    assert [each.name for each in harness.events].count("releaseip") == 1
+
+
+def test_a_node_that_shuts_down_takes_no_address():
+    harness = alone()
+    harness.connect()
+    harness.hold_events = True
+    harness.give(ShutdownAsked("a test"))
+    harness.effects.clear()
+    assert take(harness).status == -1
+    assert not of_kind(harness.effects, PutAddress)
+
+
+def test_a_failed_move_to_another_interface_is_retried():
+    harness = alone()
+    take(harness, TWO)
+    harness.host.refusing.add(TWO)
+    harness.host.links["eth0"] = False
+    harness.give(harness.host.seen())
+    harness.advance(2)
+    assert harness.host.carried[TWO] == (24, "eth0")
+    harness.host.refusing.clear()
+    harness.advance(2)
+    assert harness.host.carried[TWO] == (24, "eth1")
+
+
+def test_an_address_that_is_released_while_its_takeip_script_runs_is_never_added():
+    harness = alone(scripts_first=True)
+    harness.hold_events = True
+    client = harness.connect()
+    taking, _ = harness.send(client, Control.TAKEOVER_IP, PublicIp(0, SockAddr(ONE)).pack())
+    harness.send(client, Control.RELEASE_IP, PublicIp(1, SockAddr(ONE)).pack())
+    harness.hold_events = False
+    for event in list(harness.events):
+        harness.give(EventEnded(event.event_id, 0, ""))
+    assert harness.replies(harness.effects, taking)[0].status == -1
+    assert not of_kind(harness.effects, PutAddress)
+    assert ips(harness)[ONE] == 1
+
+
+def test_a_take_overtakes_a_release():
+    harness = alone()
+    take(harness)
+    harness.host.is_held = True
+    releasing, _ = harness.send(7, Control.RELEASE_IP, PublicIp(1, SockAddr(ONE)).pack())
+    taking, _ = harness.send(7, Control.TAKEOVER_IP, PublicIp(0, SockAddr(ONE)).pack())
+    effects = harness.release_deeds()
+    assert harness.replies(effects, releasing)[0].status == -1, "or node 1 would take it, too"
+    assert harness.replies(effects, taking)[0].status == 0
+    assert (list(harness.host.carried), ips(harness)[ONE]) == ([ONE], 0)
+
+
+@pytest.mark.parametrize("prefix", [24, 25])
+def test_an_address_that_is_listed_again_before_its_release_stays(prefix):
+    harness = alone()
+    take(harness)
+    for lines in ((), (PublicAddress(ONE, prefix, ("eth0",)),)):
+        harness.addresses_file = Read(0, lines)
+        assert harness.ask(Control.RELOAD_PUBLIC_IPS).status == 0
+    assert available(harness) == {ONE}
