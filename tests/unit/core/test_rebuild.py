@@ -3,26 +3,35 @@
 
 from __future__ import annotations
 
-from ctdbpy.core.effects import HoldJob, JobKind, Log, LogLevel, SendControl
-from ctdbpy.core.inputs import MessageArrived
+import errno
+
+import pytest
+
+from ctdbpy.core.effects import HoldJob, JobKind, Log, LogLevel, SendControl, SendMessage
+from ctdbpy.core.inputs import JobAnswered, MessageArrived
+from ctdbpy.core.leader import pulls
 from ctdbpy.core.leader.rebuild import Rebuild
+from ctdbpy.core.records.freezes import PACE_GO_ON, PACE_HOLD
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode
+from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of
 from ctdbpy.wire.srvids import SRVID_RECOVERY, srvid_of_pace
 from ctdbpy.wire.structures import PullDbExt, TunableValue
 from tests.unit.core.clusters import Cluster
+from tests.unit.core.delays import DelayingCluster
+from tests.unit.core.fakes import of_kind
+from tests.unit.core.test_clusters import agree
 
 NAME = "v.tdb"
 DB_ID = db_id_of(NAME)
 LEADER = 2
 
 
-def with_database(quorum: Quorum = Quorum.NONE) -> Cluster:
+def with_database(quorum: Quorum = Quorum.NONE) -> DelayingCluster:
     """A stable cluster that has a volatile database."""
-    cluster = Cluster(3, quorum=quorum)
+    cluster = DelayingCluster(3, quorum=quorum)
     cluster.advance(10)
     assert cluster.ask(0, Control.DB_ATTACH, NAME.encode() + b"\0")[0] == 0
     recover(cluster)
@@ -174,3 +183,78 @@ def test_no_node_thaws_before_a_ctdbd_has_committed(monkeypatch) -> None:
     monkeypatch.setattr(slow.workers, "do", do)
     cluster.release(0)
     assert not cluster.nodes[1].node.state.databases[DB_ID].is_frozen
+
+
+@pytest.mark.parametrize(
+    "fault", ["pulled records are lost", "pushed records are lost", "no count", "no databases", "no merge"]
+)
+def test_a_recovery_that_would_lose_records_is_repeated(fault):
+    cluster = with_database(Quorum.MAJORITY)
+    leader = cluster.nodes[LEADER]
+    leader.node.state.tunables = leader.node.state.tunables.replaced("RecoverTimeout", 1)
+    put(cluster, 0, b"k", 1, b"only here")
+    match fault:
+        case "pulled records are lost":
+            cluster.lose_records(0, LEADER, DB_ID)
+        case "pushed records are lost":
+            cluster.lose_records(LEADER, 0, DB_ID)
+        case "no count":
+            cluster.answer_for(0, Control.DB_PULL, 0, b"")
+        case "no databases":
+            cluster.answer_for(0, Control.GET_DBMAP, 0, b"?")
+        case "no merge":
+            leader.workers.failing.add(JobKind.MERGE)
+    cluster.send(LEADER, Control.SET_RECMODE, U32.pack(1))
+    leader.workers.failing.clear()
+    assert leader.node.state.is_recovering
+    cluster.advance(5)
+    assert not cluster.has_pending_fault
+    agree(cluster, 0, 1, 2)
+    assert [values(cluster, pnn) for pnn in range(3)] == [{b"k": b"only here"}] * 3
+
+
+@pytest.mark.parametrize("kind", [JobKind.GATHER, JobKind.SPREAD])
+def test_a_worker_of_the_leader_that_never_answers_does_not_hang_the_recovery(kind, monkeypatch):
+    cluster = with_database(Quorum.MAJORITY)
+    leader = cluster.nodes[LEADER]
+    leader.node.state.tunables = leader.node.state.tunables.replaced("RecoverTimeout", 1)
+    put(cluster, 0, b"k", 1, b"v")
+    do = leader.workers.do
+    with monkeypatch.context() as patch:
+        patch.setattr(leader.workers, "do", lambda job: do(job) * (job.kind is not kind))
+        cluster.send(LEADER, Control.SET_RECMODE, U32.pack(1))
+    assert leader.node.state.is_recovering
+    cluster.advance(5)
+    agree(cluster, 0, 1, 2)
+    assert [values(cluster, pnn) for pnn in range(3)] == [{b"k": b"v"}] * 3
+
+
+@pytest.mark.parametrize("full", [0, LEADER])
+def test_the_others_recover_at_once_without_a_node_whose_disk_is_full(full):
+    cluster = with_database(Quorum.MAJORITY)
+    put(cluster, 1, b"k", 1, b"v")
+    do = cluster.nodes[full].workers.do
+
+    def fail_commit(job):
+        if job.kind is not JobKind.COMMIT:
+            return do(job)
+        return [JobAnswered(job.job_id, True, errno.ENOSPC, b"", "No space left on device")]
+
+    cluster.nodes[full].workers.do = fail_commit
+    cluster.send(LEADER, Control.SET_RECMODE, U32.pack(1))
+    cluster.advance(1.5)
+    assert cluster.nodes[full].node.state.own.flags & NodeFlag.BANNED
+    others = [pnn for pnn in range(3) if pnn != full]
+    agree(cluster, *others)
+    assert [values(cluster, pnn) for pnn in others] == [{b"k": b"v"}] * 2
+
+
+def test_the_leader_slows_a_node_down_until_its_worker_has_merged_the_records(monkeypatch):
+    monkeypatch.setattr(pulls, "BYTES_AHEAD", 2)
+    cluster = with_database()
+    put(cluster, 0, b"k", 1, b"v")
+    leader = cluster.nodes[LEADER]
+    leader.effects.clear()
+    recover(cluster)
+    said = [each.data for each in of_kind(leader.effects, SendMessage) if each.destnode == 0]
+    assert [each for each in said if each in (PACE_HOLD, PACE_GO_ON)] == [PACE_HOLD, PACE_GO_ON]
