@@ -187,3 +187,15 @@ def test_an_update_that_waited_for_the_end_of_a_restore_is_refused() -> None:
     harness.held = update
     assert "frozen meanwhile" in harness.replies(harness.release_jobs(), reqid)[0].error
     assert harness.ask(Control.UPDATE_RECORD, buffer(db_id, 2)).status == 0
+
+
+def test_an_answer_from_before_a_recovery_ends_no_revocation():
+    harness = Harness(several_nodes(2))
+    harness.give(LinkUp(1))
+    state = harness.running_with_all()
+    db_id = harness.attach()
+    (sent,) = of_kind(harness.give(RevokeWanted(db_id, b"k", buffer(db_id), (1,))), SendControl)
+    state.set_map(state.generation + 1, state.lmasters)
+    state.set_db_generation(state.databases[db_id], state.generation)
+    harness.give(reply(sent))
+    assert not harness.records.revocations

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from ctdbpy.core.effects import Effect, JobKind, ReplyToNode
 from ctdbpy.core.inputs import LinkUp, NodeControlArrived
+from ctdbpy.errors import StoreError
 from ctdbpy.wire.constants import ControlFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqControl
@@ -132,3 +133,30 @@ def test_copies_that_arrive_during_a_flush_share_the_next_one() -> None:
     node.finish(JobKind.SYNC)
     assert not node.harness.held
     assert not node.harness.node.components.pushes.are_under_way
+
+
+def test_a_copy_that_waits_for_its_chain_is_dropped_in_a_new_generation():
+    """The recovery may have deleted the record, which the copy would bring back."""
+    node = Receiver()
+    node.database.locked.add(KEY)
+    node.push()
+    node.state.set_map(node.state.generation + 1, node.state.lmasters)
+    for database in node.state.databases.values():
+        node.state.set_db_generation(database, node.state.generation)
+    node.database.locked.clear()
+    node.harness.advance(0.5)
+    assert node.stored() is None
+    assert not node.harness.node.components.pushes.are_under_way
+
+
+def test_a_copy_that_cannot_be_stored_after_its_wait_fails_the_update():
+    def fail(*_record):
+        raise StoreError("the file is corrupt")
+
+    node = Receiver()
+    node.database.locked.add(KEY)
+    node.push()
+    node.update()
+    node.finish(JobKind.UPDATE)
+    node.harness.records.store_copy = fail
+    assert [each.status for each in of_kind(node.harness.advance(0.5), ReplyToNode)] == [-1]

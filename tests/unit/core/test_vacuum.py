@@ -331,3 +331,34 @@ def test_room_of_records_deleted_for_another_node_is_used_again() -> None:
     assert not harness.records.databases[db_id].records
     harness.advance(11)
     assert [job.kind for job in harness.workers.seen] == [JobKind.FREE_AREAS]
+
+
+def test_a_record_that_a_client_writes_while_other_nodes_are_asked_is_kept():
+    harness, db_id = with_node()
+    key = key_of(harness, 0)
+    empty(harness, db_id, key, flags=MIGRATED)
+    reqid, effects = start(harness, db_id)
+    (sent,) = of_kind(effects, SendControl)
+    harness.records.databases[db_id].records[key] += b"new"
+    harness.give(answer(sent, 0, RecBuffer(db_id).pack()))
+    assert finish(harness, reqid).status == 0
+    assert harness.records.databases[db_id].records[key].endswith(b"new")
+
+
+def test_a_node_keeps_its_copy_of_a_record_that_has_read_only_copies():
+    harness, db_id = with_node()
+    key = key_of(harness, lmaster=1)
+    empty(harness, db_id, key, queued=False, dmaster=1)
+    doomed = RecBuffer(db_id, (RecData.of(key, RecordHeader(4, 1, 0, RecordFlag.RO_HAVE_DELEGATIONS)),))
+    assert harness.ask(Control.TRY_DELETE_RECORDS, doomed.pack()).data == doomed.pack()
+    assert key in harness.records.databases[db_id].records
+
+
+def test_a_failed_scan_does_not_stop_the_deletion_of_queued_records():
+    harness = Harness()
+    db_id = harness.attach()
+    empty(harness, db_id, b"queued")
+    harness.workers.failing.add(JobKind.VACUUM_SCAN)
+    reqid, _ = start(harness, db_id, full=True)
+    assert finish(harness, reqid).status == 0
+    assert not harness.records.databases[db_id].records
