@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from ctdbpy.core.effects import CheckFence, Fence, StopFence
@@ -23,6 +25,7 @@ from ctdbpy.wire.constants import NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.fences import FenceStates
 from tests.unit.core.clusters import Cluster
+from tests.unit.core.delays import DelayingCluster
 from tests.unit.core.fakes import of_kind
 from tests.unit.core.test_clusters import VOLATILE, agree, attach
 from tests.unit.core.test_quorum import logged
@@ -404,6 +407,32 @@ def test_the_time_of_a_watchdog_begins_when_no_majority_confirms_the_node() -> N
     watchdogs = cluster.nodes[2].node.components.watchdogs
     about = {1: cluster.nodes[1].node.components.watchdogs.silences(), 2: watchdogs.silences()}
     assert watchdogs._off_in(0, about) == pytest.approx(11.5, abs=0.6)
+
+
+def test_a_lost_node_without_a_watchdog_is_not_taken_for_off_by_the_watchdogs_of_others():
+    cluster = Cluster(3, quorum=Quorum.MAJORITY, watchdog_ms=2000)
+    cluster.kill(0)
+    cluster.nodes[0].config = replace(cluster.nodes[0].config, watchdog_ms=0)
+    cluster.restart(0)
+    cluster.advance(10)
+    agree(cluster, 0, 1, 2)
+    lose(cluster, 0)
+    cluster.advance(20)
+    assert members(cluster, 2) == (0, 1, 2)
+    assert logged(cluster, 2, "cannot fence node 0: it has no watchdog")
+
+
+@pytest.mark.parametrize(("status", "data"), [(-1, b""), (0, b"nonsense")])
+def test_the_leader_does_not_count_on_a_watchdog_until_a_majority_reports_the_silence(status, data):
+    cluster = DelayingCluster(3, quorum=Quorum.MAJORITY, watchdog_ms=1000)
+    cluster.advance(10)
+    lose(cluster, 0)
+    for _ in range(50):
+        cluster.answer_for(1, Control.GET_SILENCES, status, data)
+        cluster.advance(0.1)
+    assert members(cluster, 2) == (0, 1, 2)
+    cluster.advance(5)
+    agree(cluster, 1, 2)
 
 
 def test_devices_are_asked_and_what_would_fail_is_reported() -> None:

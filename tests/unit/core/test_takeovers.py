@@ -558,3 +558,18 @@ def test_a_node_cut_off_drops_its_addresses_before_others_take_them() -> None:
             cluster.link(alone, pnn)
     cluster.advance(3)
     assert cluster.counts() == [4, 4, 4]
+
+
+def test_a_node_that_cannot_add_an_address_is_not_banned_and_the_address_is_served_later():
+    cluster = Addressed()
+    address = next(iter(cluster.nodes[0].host.carried))
+    for harness in cluster.nodes:
+        harness.host.refusing.add(address)
+    cluster.kill(0)
+    cluster.advance(30)
+    assert sorted(cluster.holders()) == sorted(set(ADDRESSES) - {address})
+    assert not any(cluster.nodes[pnn].node.state.own.flags for pnn in (1, 2))
+    for harness in cluster.nodes:
+        harness.host.refusing.clear()
+    cluster.advance(30)
+    cluster.check_hosted()
