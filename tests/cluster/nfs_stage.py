@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import functools
 import json
-import os
 import re
 import shutil
 import socket
@@ -200,8 +199,3 @@ class NfsCluster:
     def log(self, host: str) -> str:
         """The log of a node's daemon."""
         return self.cluster.log(host).read_text(encoding="utf-8", errors="replace")
-
-
-def is_root() -> bool:
-    """Whether labs can be built."""
-    return os.geteuid() == 0

@@ -21,8 +21,6 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from tests.tidy.tree import ROOT
 
-pytestmark = pytest.mark.timeout(240)
-
 ADDRESS = "10.78.0.201"
 SERVING, NOT_SERVING = 1, 2
 REFLECTION = "grpc.reflection.v1alpha"

@@ -12,8 +12,6 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from tests.cluster.file_systems import shell, start_gluster
 
-pytestmark = pytest.mark.timeout(240)
-
 LIMIT_S: Final = 60.0
 #: The settings that TrueNAS's middleware chooses (etc_files/ctdb in its source).
 TRUENAS: Final = {

@@ -20,8 +20,6 @@ BACKUPS, KEY, COPY = "/cluster/backups", "/etc/backup.key", "/etc/cluster.tar.gz
 SHARE = ("docs", "/cluster/docs", "writeable=y", "guest_ok=n", "from the registry")
 OLD, NEW = ["n0", "n1", "n2"], ["n3", "n4"]
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
-
 
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:

@@ -16,9 +16,7 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
 from tests.cluster.cache_stage import LIMIT_S, OFFICE, PLACE, SERVER, SHARE, Stage
 from tests.cluster.guest import Guest
-from tests.cluster.nfs_stage import ROOT, is_root
-
-pytestmark = [pytest.mark.skipif(not is_root(), reason="needs root"), pytest.mark.timeout(300)]
+from tests.cluster.nfs_stage import ROOT
 
 BEHAVIOUR = str(ROOT / "tests" / "cluster" / "file_behaviour.py")
 APPENDED = "".join(f"one {number}\nother {number}\n" for number in range(20))

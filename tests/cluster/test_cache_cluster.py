@@ -11,8 +11,6 @@ from ctdbpy.lab import Lab, wait_until
 from tests.cluster import cache_endurance
 from tests.cluster.cache_stage import LIMIT_S, PLACE, ClusterStage
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
-
 LOOK = "cd told; ls . below; cat rewritten replaced new moved/file 2>&1 || true; stat -c %a mode"
 WORK = """
 import itertools, os, time

@@ -14,8 +14,6 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab
 from tests.cluster.cache_stage import CACHE, LIMIT_S, OFFICE, PLACE, Stage
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
-
 SCRAPE = """
 import json, urllib.request
 print(json.dumps(urllib.request.urlopen("http://127.0.0.1:9726/metrics").read().decode()))

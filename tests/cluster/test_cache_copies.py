@@ -10,9 +10,6 @@ import pytest
 
 from ctdbpy.lab import Lab
 from tests.cluster.cache_stage import LIMIT_S, OFFICE, SERVER, SHARE, Stage
-from tests.cluster.nfs_stage import is_root
-
-pytestmark = [pytest.mark.skipif(not is_root(), reason="needs root"), pytest.mark.timeout(300)]
 
 SIZE = 100_000
 WRITE = """

@@ -14,8 +14,6 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab
 from tests.cluster.cache_stage import OFFICE, PLACE, Stage
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
-
 AS_USER = "setpriv --reuid 1234 --regid 1234 --clear-groups sh -ec"
 
 

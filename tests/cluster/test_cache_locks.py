@@ -13,8 +13,6 @@ from ctdbpy.lab import HostProcess, Lab, wait_until
 from tests.cluster.cache_stage import LIMIT_S, SERVER, SHARE, Stage
 from tests.cluster.nfs_stage import GRACE_S, NfsCluster
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
-
 OTHER = "c1"
 #: Holds the bytes 0 to 9 and 20 to 29. SIGUSR1 makes it write.
 HOLD = """

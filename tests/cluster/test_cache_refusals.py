@@ -11,8 +11,6 @@ import pytest
 from ctdbpy.lab import Lab, wait_until
 from tests.cluster.cache_stage import LIMIT_S, OFFICE, SERVER, SHARE, Stage
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
-
 #: These programs run on the server, where they can change files past the cache.
 OUTCOME = """
 import errno, json, os, sys

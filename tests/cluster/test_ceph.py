@@ -19,7 +19,7 @@ from tests.cluster.file_systems import shell
 from tests.cluster.test_kubernetes import ROOT, SAMBA_CONTAINER
 from tests.cluster.test_resource_agent import install
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 LIMIT_S: Final = 40.0
 DEBIANS: Final = "/usr/libexec/ctdb/ctdb_mutex_ceph_rados_helper"

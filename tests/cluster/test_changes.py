@@ -23,8 +23,6 @@ from ctdbpy.lab.services import Cluster
 from tests.cluster.test_api import spawn_api, unix
 from tests.tidy.tree import ROOT
 
-pytestmark = pytest.mark.timeout(240)
-
 EXPORT = "/tmp/export"
 MOUNT = f"mkdir -p {EXPORT} && mount -t tmpfs export {EXPORT}"
 PYTHON = [sys.executable, "-P", "-m"]

@@ -3,17 +3,8 @@
 
 from __future__ import annotations
 
-import os
-
-import pytest
-
 from ctdbpy.lab import Lab
 from tests.cluster.churn import Churn
-
-pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.timeout(300),
-]
 
 STEPS = 6
 

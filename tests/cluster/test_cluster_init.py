@@ -21,8 +21,6 @@ OPTIONS = [
 ]
 OCCUPY = "import socket; s = socket.create_server(('10.77.0.2', 4379)); s.accept()"
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
-
 
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:

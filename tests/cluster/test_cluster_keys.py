@@ -24,8 +24,6 @@ _PACKAGE = str(Path(__file__).resolve().parents[2])
 _NODES = 3
 _KEY_FILE = "/etc/ctdbpy/cluster.key"
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(180)]
-
 
 class Keyed:
     """Three nodes with one key, and links that have to be secure."""

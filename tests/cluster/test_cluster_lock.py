@@ -21,8 +21,6 @@ LIMIT_S = 60.0
 UNKNOWN = "UNKNOWN"
 PACKAGE = str(Path(ctdbpy.__file__).parents[1])
 
-pytestmark = pytest.mark.timeout(240)
-
 
 class Stand:
     """A lab with our daemon on all nodes, and with the lock on the file system that they share."""

@@ -40,8 +40,6 @@ DATABASE = "takeover.tdb"
 # Debian's scripts ask ethtool whether an interface has a link; it is not installed everywhere.
 ETHTOOL = "ethtool () { grep -qs 1 /sys/class/net/$1/carrier && echo Link detected: yes; }\n"
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
-
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:

@@ -31,8 +31,6 @@ cluster lock = !/usr/libexec/ctdb/ctdb_mutex_fcntl_helper /cluster/.ctdb/lock
 #: A script that leaves a process behind, which ends a moment after the script.
 SCRIPT: Final = '#!/bin/sh\n[ "$1" = monitor ] && sleep 0.2 >/dev/null 2>&1 </dev/null &\nexit 0\n'
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(180)]
-
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:

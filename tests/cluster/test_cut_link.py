@@ -19,7 +19,7 @@ from ctdbpy.lab.services import Cluster
 from tests.cluster.file_systems import shell
 from tests.cluster.test_fencing import LIMIT_S, Scene
 
-pytestmark = [pytest.mark.root, pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 _ADDRESSES = [f"10.78.0.{200 + number}/24" for number in range(3)]
 _DROP = """

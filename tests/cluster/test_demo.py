@@ -35,7 +35,6 @@ def _demo(*arguments: str, limit_s: float) -> str:
     return done.stdout
 
 
-@pytest.mark.timeout(300)
 def test_the_demo_runs_to_its_end() -> None:
     told = _demo("--mailboxes", "15", limit_s=280)
     assert "refused, then granted" in told

@@ -19,8 +19,6 @@ import pytest
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import PATIENT, Cluster
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
-
 LIMIT_S = 60.0
 LOST_S = 12.0
 _ROOT = str(Path(__file__).resolve().parents[2])

@@ -25,11 +25,6 @@ from ctdbpy.wire.structures import SockAddr
 from tests.cluster.history import problems
 from tests.cluster.run import Run
 
-pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.timeout(240),
-]
-
 ADDRESSES = [f"10.78.0.{number}" for number in range(200, 206)]
 LIMIT_S = 30.0
 PORT = "4445"

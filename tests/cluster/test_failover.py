@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -13,11 +12,6 @@ import pytest
 from ctdbpy.lab import HostProcess, Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from tests.cluster.arp_watch import INTERVAL_S, Answer, longest_double_s, longest_silence_s, read_answers
-
-pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.timeout(240),
-]
 
 ADDRESSES = [f"10.78.0.{number}" for number in range(200, 206)]
 #: Two hosts may answer for one address this long, and an address that stays may go unanswered this long.

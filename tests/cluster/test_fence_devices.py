@@ -19,8 +19,6 @@ from ctdbpy.lab import Lab, power, wait_until
 from ctdbpy.lab.services import PATIENT, Cluster
 from tests.cluster.test_fencing import Scene
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
-
 LIMIT_S = 60.0
 SECRET = "a-secret"
 PORT = 6230

@@ -24,11 +24,6 @@ from ctdbpy.lab.services import Cluster
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
 
-pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.timeout(240),
-]
-
 LIMIT_S = 30.0
 #: The leader logs this about a node before it has it fenced.
 _FENCES = "is lost, and may still run"

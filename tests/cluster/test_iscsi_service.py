@@ -20,12 +20,6 @@ from ctdbpy.lab.lab import HostProcess
 from ctdbpy.lab.services import Cluster
 from ctdbpy.services.iscsi import stgt
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.timeout(240),
-]
-
 _ROOT: Final = str(Path(__file__).resolve().parents[2])
 ADDRESSES: Final = ["10.78.0.200", "10.78.0.201", "fd00:78::202"]
 INITIATOR: Final = "iqn.2026-11.com.example:initiator"

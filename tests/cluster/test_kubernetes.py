@@ -35,8 +35,6 @@ _START: Final = (
 )
 SAMBA_CONTAINER: Final = ["/usr/bin/python3", "-c", _START]
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
-
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:

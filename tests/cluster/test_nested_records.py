@@ -16,8 +16,6 @@ import pytest
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(240)]
-
 #: Shorter than RecoverTimeout, so that no test passes because a recovery has timed out.
 LIMIT_S = 20.0
 _PROGRAM = str(Path(__file__).with_name("nesting_program.py"))

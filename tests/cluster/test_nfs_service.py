@@ -12,9 +12,9 @@ import pytest
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
 from tests.cluster.guest import Guest
-from tests.cluster.nfs_stage import ADDRESSES, LIMIT_S, NfsClient, NfsCluster, is_root
+from tests.cluster.nfs_stage import ADDRESSES, LIMIT_S, NfsClient, NfsCluster
 
-pytestmark = [pytest.mark.skipif(not is_root(), reason="needs root"), pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 RANGE = (100, 50)
 

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,8 +11,6 @@ import pytest
 
 from ctdbpy.lab import Lab
 from tests.cluster.test_addresses_host import Talk
-
-pytestmark = [pytest.mark.skipif(os.geteuid() != 0, reason="needs root"), pytest.mark.timeout(120)]
 
 ROOT = str(Path(__file__).resolve().parents[2])
 ECHO = "tests.cluster.lock_echo"

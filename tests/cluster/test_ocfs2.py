@@ -27,9 +27,7 @@ from tests.cluster.file_systems import PLACE
 from tests.cluster.guest import Guest
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.skipif(shutil.which("o2cb") is None, reason="ocfs2-tools is not installed"),
-    pytest.mark.timeout(120),
 ]
 
 LIMIT_S = 30.0

@@ -16,7 +16,6 @@ from tests.cluster import pacemaker
 from tests.cluster.pacemaker import Pacemaker
 
 pytestmark = [
-    pytest.mark.root,
     pytest.mark.long,
     pytest.mark.skipif(not pacemaker.is_installed(), reason="pacemaker is not installed"),
     pytest.mark.timeout(600),

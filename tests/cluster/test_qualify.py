@@ -22,8 +22,6 @@ from ctdbpy.qualify.stage import Pace
 from tests.cluster.file_systems import PLACE, mount_broken, shell
 from tests.cluster.logins import allow_logins
 
-pytestmark = pytest.mark.timeout(240)
-
 PACE = Pace("test", seconds=0.4, hands=2, pause_s=0, rounds=20, files=120, patience_s=0.8)
 #: Tests of the file system that other tests below prove: a configuration breaks them, or every FUSE file
 #: system does.

@@ -19,8 +19,6 @@ from ctdbpy.lab.services import Cluster
 LIMIT_S = 60.0
 ADDRESSES = ("10.78.0.200", "10.78.0.201", "10.78.0.202")
 
-pytestmark = pytest.mark.timeout(300)
-
 
 class Stand:
     """Three machines. The first two are a cluster with a lock."""

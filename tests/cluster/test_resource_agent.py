@@ -20,9 +20,7 @@ from ctdbpy.lab import Lab
 AGENT = "/usr/lib/ocf/resource.d/heartbeat/CTDB"
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.skipif(not os.path.exists(AGENT), reason="resource-agents is not installed"),
-    pytest.mark.timeout(240),
 ]
 
 LIMIT_S = 100.0

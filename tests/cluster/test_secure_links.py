@@ -26,8 +26,6 @@ SECRET = "what-nobody-else-may-read"
 PORT_CHECK = "import socket; socket.create_connection(('10.77.0.1', 4379)).close()"
 GARBAGE = "import socket; socket.create_connection(('10.77.0.1', 4379)).sendall(b'GET / HTTP/1.0\\r\\n' * 9)"
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
-
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:

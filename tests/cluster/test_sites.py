@@ -17,7 +17,6 @@ from benchmarks.site_stage import LOGIN, MAIN, REMOTE, SiteStage, finish, site_s
 from ctdbpy.lab.waiting import wait_until
 
 LIMIT_S = 60.0
-pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture

@@ -15,10 +15,7 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
 from tests.cluster.guest import Guest
 
-pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.timeout(600),
-]
+pytestmark = pytest.mark.timeout(600)
 
 ADDRESSES = [f"10.78.0.{number}" for number in range(200, 203)]
 LIMIT_S = 60

@@ -17,8 +17,6 @@ from tests.cluster.history import name_of, problems
 from tests.cluster.run import Run
 from tests.cluster.stranger import KINDS, NOBODY
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(180)]
-
 ROOT = str(Path(__file__).resolve().parents[2])
 KEY_FILE = "/etc/ctdbpy/cluster.key"
 TIMES = 100

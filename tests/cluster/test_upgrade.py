@@ -19,11 +19,6 @@ from ctdbpy.lab.services import Cluster
 from tests.cluster.history import problems
 from tests.cluster.run import Run
 
-pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.timeout(240),
-]
-
 _ROOT = Path(__file__).resolve().parents[2]
 #: The commit of release 0.1.0.
 _FIRST_RELEASE = "4e77a80ecfe08a02e0b6924a5ba271b64508e7ca"

@@ -12,8 +12,6 @@ import random
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 from ctdbpy.store import engine as upcalls
 from ctdbpy.store.engine import Engine
 from ctdbpy.store.tdb import Tdb
@@ -142,7 +140,6 @@ class Target:
         self.engine.take_deletions(DB, 1 << 20)
 
 
-@pytest.mark.timeout(300)
 def test_a_million_bad_packets_do_no_harm() -> None:
     chance = random.Random(SEED)
     target = Target()

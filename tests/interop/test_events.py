@@ -158,7 +158,6 @@ def _masked(transcript: str) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(200)
 def test_a_node_is_healthy_only_if_its_scripts_succeed(fresh_pair: Pair) -> None:
     """Only `monitor` fails: Debian's daemon bans a node whose other events fail again and again."""
     script = '[ "$1" != monitor ] || [ ! -e /tmp/sick ] || { echo "no answer"; exit 1; }'

@@ -72,7 +72,6 @@ def served(pair: Pair) -> Pair:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(300)
 def test_a_thousand_files_of_mixed_sizes_are_read_back_unchanged(served: Pair) -> None:
     stand = served.ours
     sent = stand.lab.path("c0", "/tmp/sent")

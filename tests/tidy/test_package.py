@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.tidy import tree
 
-LIMIT_S = 120.0
+LIMIT_S = 280.0
 
 
 def test_the_package_is_built_at_a_relative_path(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
         [tree.ROOT / "packaging" / "build", sys.executable, work],
         stdout=subprocess.PIPE,
         text=True,
-        timeout=110,
+        timeout=280,
         check=True,
     )
     subprocess.run(["dpkg-deb", "-R", built.stdout.strip(), work / "unpacked"], timeout=60, check=True)

@@ -37,14 +37,14 @@ def test_sealed_data_is_opened_only_with_its_passphrase(tmp_path: Path) -> None:
 
 def test_the_passphrase_is_in_no_process_list(tmp_path: Path) -> None:
     seen: list[bytes] = []
+    children = Path("/proc/self/task", str(get_native_id()), "children")
+    earlier = set(children.read_text().split())
 
     def write(target: IO[bytes]) -> None:
         target.write(TEXT)
         target.flush()
-        children = Path("/proc/self/task", str(get_native_id()), "children").read_text().split()
-        seen.extend(
-            Path("/proc", pid, name).read_bytes() for pid in children for name in ("cmdline", "environ")
-        )
+        new = set(children.read_text().split()) - earlier
+        seen.extend(Path("/proc", pid, name).read_bytes() for pid in new for name in ("cmdline", "environ"))
 
     with (tmp_path / "sealed").open("wb") as file:
         seal(b"hush hush", write, file)
