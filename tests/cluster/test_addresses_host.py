@@ -216,6 +216,7 @@ def test_an_added_address_is_reported_and_answers_at_once(
     assert stage.standing("n0") == []
 
 
+@pytest.mark.long
 def test_another_machine_with_the_same_address_is_noticed(stage: Stage, holder: Holder) -> None:
     stage.run("n1", f"ip addr add {IPV4}/24 dev pub0")
     try:
@@ -232,6 +233,7 @@ def test_another_machine_with_the_same_address_is_noticed(stage: Stage, holder: 
     assert line == f"rival {IPV4}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("address", "prefix"), [(IPV4, 24), (IPV6, 64)])
 def test_adding_an_address_to_another_interface_moves_it(holder: Holder, address: str, prefix: int) -> None:
     assert holder.do("put", address, str(prefix), "pub0") == ""
@@ -247,6 +249,7 @@ def test_adding_an_address_to_another_interface_moves_it(holder: Holder, address
     holder.see_until(place(address, prefix - 1, "priv0"), stands=False)
 
 
+@pytest.mark.long
 def test_an_interface_is_known_by_its_other_names(stage: Stage, holder: Holder) -> None:
     stage.run("n0", "ip link property add dev pub0 altname storage0")
     try:
@@ -264,6 +267,7 @@ def test_a_failed_order_says_why(holder: Holder) -> None:
     assert "cannot put '10.78.0.200/33' on 'pub0'" in holder.do("put", IPV4, "33", "pub0")
 
 
+@pytest.mark.long
 def test_other_addresses_stay_when_the_first_of_their_network_is_removed(
     stage: Stage, holder: Holder
 ) -> None:
@@ -273,6 +277,7 @@ def test_other_addresses_stay_when_the_first_of_their_network_is_removed(
     assert stage.standing("n0") == ["10.78.1.2/24", "10.78.1.3/24"]
 
 
+@pytest.mark.long
 def test_changes_by_other_programs_are_seen(stage: Stage, holder: Holder) -> None:
     stage.run("n0", f"ip addr add {IPV4}/24 dev pub0")
     holder.see_until(place(IPV4, 24), stands=True)
@@ -289,6 +294,7 @@ def test_changes_by_other_programs_are_seen(stage: Stage, holder: Holder) -> Non
         pass
 
 
+@pytest.mark.long
 def test_an_address_is_announced_three_times(stage: Stage, holder: Holder) -> None:
     sniffer = stage.talk("c0", "sniff", "pub0")
     assert sniffer.hear() == "ready"
@@ -312,6 +318,7 @@ def test_an_address_is_announced_three_times(stage: Stage, holder: Holder) -> No
     assert f"{IPV4} " not in learned or card in learned.replace(":", "")
 
 
+@pytest.mark.long
 def test_a_container_without_raw_sockets_has_addresses_and_one_warning(stage: Stage) -> None:
     """Podman's containers have no CAP_NET_RAW."""
     holder = stage.hold("n0", ("setpriv", "--bounding-set=-net_raw"))
@@ -367,6 +374,7 @@ def test_after_a_tickle_the_client_notices_that_its_server_moved(
     assert client.hear() == "ECONNRESET"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("address", "prefix"), [(IPV4, 24), (IPV6, 64)])
 def test_killed_connections_are_reset_on_both_ends_and_the_listener_continues(
     stage: Stage, holder: Holder, address: str, prefix: int
@@ -380,6 +388,7 @@ def test_killed_connections_are_reset_on_both_ends_and_the_listener_continues(
     stage.connect(server, address)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("address", "prefix"), [(IPV4, 24), (IPV6, 64)])
 def test_packets_reset_both_ends_if_the_kernel_cannot(
     stage: Stage, holder: Holder, address: str, prefix: int
@@ -392,6 +401,7 @@ def test_packets_reset_both_ends_if_the_kernel_cannot(
     assert server.hear() == "ECONNRESET"
 
 
+@pytest.mark.long
 def test_an_address_of_the_host_keeps_its_connections(stage: Stage, holder: Holder) -> None:
     server = stage.serve("n0")
     holder.take(IPV4, 24)
@@ -413,6 +423,7 @@ def test_addresses_of_a_killed_daemon_are_removed(stage: Stage) -> None:
         pass
 
 
+@pytest.mark.long
 def test_a_new_helper_takes_over_the_addresses_of_a_killed_one(stage: Stage) -> None:
     daemon = stage.talk("n0", "hold", IPV4, "24", "pub0", IPV6, "64", "pub0")
     first = daemon.hear().split()[1]
@@ -424,6 +435,7 @@ def test_a_new_helper_takes_over_the_addresses_of_a_killed_one(stage: Stage) -> 
     # The stage waits until the addresses are gone.
 
 
+@pytest.mark.long
 def test_addresses_are_removed_when_the_lease_ends(stage: Stage) -> None:
     """The daemon does nothing meanwhile. The guard has written until when the node may serve."""
     holder = stage.hold("n0")
@@ -451,6 +463,7 @@ def test_addresses_are_removed_when_the_lease_ends(stage: Stage) -> None:
         os.close(shortened)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lease_s", [0.4, None], ids=["lease", "no lease"])
 def test_a_paused_host_uses_no_address_after_its_lease(stage: Stage, lease_s: float | None) -> None:
     holder = stage.hold("n0")
@@ -494,6 +507,7 @@ def test_a_paused_host_uses_no_address_after_its_lease(stage: Stage, lease_s: fl
         os.close(shortened)
 
 
+@pytest.mark.long
 def test_addresses_of_a_killed_helper_are_not_used_after_its_lease(stage: Stage) -> None:
     """The daemon was killed, too, so no process removes the addresses."""
     killed = stage.hold("n0")

@@ -196,6 +196,7 @@ def test_a_client_finds_and_calls_every_method_by_reflection(cluster: Cluster) -
     cluster.wait_healthy()
 
 
+@pytest.mark.long
 def test_a_laptop_checks_and_applies_a_cluster_file(cluster: Cluster) -> None:
     lab, ctdbctl = cluster.lab, [sys.executable, "-P", "-m", "ctdbpy.cli"]
     lab.run("n0", [*ctdbctl, "api", "grant", "Zoë", "--role=administer", "-o", "/tmp/zoe.pem"], timeout_s=60)
@@ -213,6 +214,7 @@ def test_a_laptop_checks_and_applies_a_cluster_file(cluster: Cluster) -> None:
         assert client.configuration.get_tunable(tunable="MonitorInterval").value == 17
 
 
+@pytest.mark.long
 def test_a_stream_of_events_outlives_the_node_that_it_came_from(cluster: Cluster) -> None:
     """The reader is on a client host. Nothing is missing, and nothing comes twice."""
     lab = cluster.lab

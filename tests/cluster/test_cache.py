@@ -180,6 +180,7 @@ def test_a_distant_tree_is_walked_in_a_few_round_trips_and_then_without_any(stag
     assert second_s < 1
 
 
+@pytest.mark.long
 def test_a_few_directories_beside_a_used_one_are_read_ahead(stage: Stage) -> None:
     for name in ("cur", "new", "tmp"):
         (stage.share / "maildir" / name).mkdir(parents=True)
@@ -218,6 +219,7 @@ def test_what_was_read_survives_a_restart_and_damage_is_noticed(stage: Stage) ->
         assert stage.status()["fetched_bytes"] > 0
 
 
+@pytest.mark.long
 def test_a_small_cache_holds_no_more_than_it_may(stage: Stage) -> None:
     names = _files(stage, "much", 20, 300_000)
     with stage.mounted("--size", "1M", cache="/var/lib/ctdb/small"):
@@ -229,6 +231,7 @@ def test_a_small_cache_holds_no_more_than_it_may(stage: Stage) -> None:
         assert 0 < held <= 1 << 20
 
 
+@pytest.mark.long
 def test_a_huge_sparse_file_is_written_and_read_past_the_cache(mounted: Stage) -> None:
     script = "printf end | dd of=huge bs=1M seek=8M; truncate -s +1 huge; tail -c 4 huge; rm huge"
     assert mounted.sh(script) == "end\0"
@@ -236,6 +239,7 @@ def test_a_huge_sparse_file_is_written_and_read_past_the_cache(mounted: Stage) -
     assert int(memory.split()[1]) < 150_000, "the tables of its chunks alone would take 160 MB"
 
 
+@pytest.mark.long
 def test_a_change_at_the_main_site_is_seen_when_answers_are_too_old(stage: Stage) -> None:
     (stage.share / "changing").write_text("before")
     with stage.mounted("--max-age", "1"):
@@ -275,6 +279,7 @@ assert turn > 10
 """
 
 
+@pytest.mark.long
 def test_files_that_change_never_read_as_a_mixture(stage: Stage) -> None:
     """One is replaced, one is rewritten in place by a single write."""
     assert stage.server is not None
@@ -314,6 +319,7 @@ print(json.dumps([rest(*case) for case in cases]))
 """
 
 
+@pytest.mark.long
 def test_an_open_file_keeps_its_version_and_follows_only_what_is_appended(stage: Stage) -> None:
     with stage.mounted("--max-age", "0", host=SERVER):
         seen = stage.run(READ_IN_PARTS, SHARE, host=SERVER)
@@ -333,6 +339,7 @@ def _check_written(stage: Stage, directory: Path) -> None:
     stage.log.unlink()
 
 
+@pytest.mark.long
 def test_programs_write_on_when_the_server_has_restarted(stage: Stage) -> None:
     directory = stage.share / "restarts"
     directory.mkdir()
@@ -372,6 +379,7 @@ def test_a_killed_cache_loses_nothing_that_was_acknowledged(stage: Stage) -> Non
         assert len(stage.run("print(__import__('json').dumps(__import__('os').listdir('killed')))")) > 50
 
 
+@pytest.mark.long
 def test_a_cut_line_leaves_what_is_cached_and_writes_wait(stage: Stage) -> None:
     names = _files(stage, "cut", 3, 100_000)
     # While a program waits to create a name, the kernel does nothing else in that directory.
@@ -397,6 +405,7 @@ def test_a_cut_line_leaves_what_is_cached_and_writes_wait(stage: Stage) -> None:
         assert stage.status()["is_cut"] == 0
 
 
+@pytest.mark.long
 def test_a_mount_can_begin_while_the_line_is_cut(stage: Stage) -> None:
     names = _files(stage, "offline", 3, 100_000)
     with stage.mounted():

@@ -46,6 +46,7 @@ def _change_and_see(stage: ClusterStage, script: str) -> None:
     )
 
 
+@pytest.mark.long
 def test_each_kind_of_change_is_seen_and_so_is_one_that_no_watcher_saw(stage: ClusterStage) -> None:
     _change_and_see(
         stage, "mkdir -p told/below/inner; cd told; echo a | tee rewritten replaced mode >below/inner/file"

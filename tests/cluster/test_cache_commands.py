@@ -53,6 +53,7 @@ def test_pinned_files_outlast_others_and_a_restart_until_they_are_dropped(stage:
             stage.tool("warm", PLACE)
 
 
+@pytest.mark.long
 def test_top_names_the_busy_file_and_metrics_count_its_bytes(stage: Stage) -> None:
     with stage.mounted("--metrics", "9726"):
         writer = stage.start(
@@ -64,6 +65,7 @@ def test_top_names_the_busy_file_and_metrics_count_its_bytes(stage: Stage) -> No
     assert float(lines[f'ctdbpy_cache_written_bytes_total{{mount="{PLACE}"}}']) >= 9999
 
 
+@pytest.mark.long
 def test_mount_takes_a_line_of_fstab(stage: Stage) -> None:
     """The helper stands where the package has its link, in a mount namespace of this command alone."""
     helper = stage.lab.path(OFFICE, "/tmp/sbin/mount.fuse.ctdbpy-cache")

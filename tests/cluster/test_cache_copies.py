@@ -54,7 +54,9 @@ def _duplicates(stage: Stage) -> int:
     return int(said.split()[-2])
 
 
-@pytest.mark.parametrize("source", ["", f"[fd00:22::1]:{SHARE}"], ids=["IPv4", "IPv6"])
+@pytest.mark.parametrize(
+    "source", ["", pytest.param(f"[fd00:22::1]:{SHARE}", marks=pytest.mark.long)], ids=["IPv4", "IPv6"]
+)
 def test_after_a_loss_the_servers_tcp_gets_each_packet_of_a_write_twice(stage: Stage, source: str) -> None:
     with stage.mounted(source=source, cache=f"/tmp/cache-{len(source)}"):
         _lose_a_packet(stage)
@@ -63,12 +65,14 @@ def test_after_a_loss_the_servers_tcp_gets_each_packet_of_a_write_twice(stage: S
         assert _duplicates(stage) - before > 10
 
 
+@pytest.mark.long
 def test_an_option_forbids_copies(stage: Stage) -> None:
     with stage.mounted("--no-packet-copies"):
         _lose_a_packet(stage)
         assert _write(stage, "once") == 0
 
 
+@pytest.mark.long
 def test_copies_end_on_a_narrow_line(stage: Stage) -> None:
     with stage.mounted():
         _lose_a_packet(stage)

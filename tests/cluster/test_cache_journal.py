@@ -80,6 +80,7 @@ def test_changes_during_a_cut_survive_a_power_cut_and_conflicts_are_kept_side_by
     }
 
 
+@pytest.mark.long
 def test_owners_links_and_times_are_kept(stage: Stage) -> None:
     main = stage.share / "kept"
     main.mkdir()
@@ -114,6 +115,7 @@ print(turn)
 """
 
 
+@pytest.mark.long
 def test_a_file_that_is_saved_during_its_delivery_is_no_conflict(stage: Stage) -> None:
     (stage.share / "again").mkdir()
     with stage.mounted("--write-back"):

@@ -76,6 +76,7 @@ def test_two_offices_that_count_under_a_lock_lose_no_step(stage: Stage) -> None:
     assert (stage.share / "counter").read_text() == "  100" + "+" * 100
 
 
+@pytest.mark.long
 def test_a_lock_ends_with_its_program_and_with_the_next_mount_after_a_killed_cache(stage: Stage) -> None:
     for kills_cache in (False, True):
         holder = _hold(stage, "ends")
@@ -87,6 +88,7 @@ def test_a_lock_ends_with_its_program_and_with_the_next_mount_after_a_killed_cac
         wait_until("the lock is free", lambda: stage.run(TRY, "ends", host=OTHER) == FREE, timeout_s=LIMIT_S)
 
 
+@pytest.mark.long
 def test_without_a_lock_manager_locks_are_refused(stage: Stage) -> None:
     with stage.mounted(host=SERVER, source=SHARE):
         assert stage.run(TRY, "refused", host=SERVER) == ["ENOLCK"] * 5

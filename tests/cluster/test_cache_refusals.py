@@ -50,6 +50,7 @@ def test_fsync_reports_a_refused_write_although_other_descriptors_were_closed_fi
     assert (stage.share / "refused").read_text() == "text"
 
 
+@pytest.mark.long
 def test_a_failed_rename_leaves_an_open_target_in_place(stage: Stage) -> None:
     for name in ("source", "target"):
         (stage.share / name).write_text(name)
@@ -58,6 +59,7 @@ def test_a_failed_rename_leaves_an_open_target_in_place(stage: Stage) -> None:
     assert (stage.share / "target").read_text() == "target"
 
 
+@pytest.mark.long
 def test_a_paused_server_counts_as_a_cut_although_its_kernel_takes_the_calls(stage: Stage) -> None:
     assert stage.server is not None
     (stage.share / "cached").write_text("text")

@@ -119,6 +119,7 @@ def test_each_kind_of_change_on_a_node_without_an_api_is_told(site):
     site.until(lambda each: each.is_complete and not each.has_gap and not each.inodes)
 
 
+@pytest.mark.long
 def test_a_watcher_that_hangs_and_overflows_is_admitted(site):
     site.watchers["n2"].signal(signal.SIGSTOP)
     count = int(Path("/proc/sys/fs/fanotify/max_queued_events").read_text()) + 1
@@ -129,6 +130,7 @@ def test_a_watcher_that_hangs_and_overflows_is_admitted(site):
     assert "faster than the watcher" in site.lab.path("n2", "/var/log/watch.log").read_text()
 
 
+@pytest.mark.long
 def test_mounts_that_come_and_go_are_admitted(site):
     site.sh("n2", f"mkdir '{EXPORT}/in ner'; mount -t tmpfs inner '{EXPORT}/in ner'")
     site.doubts(f"mounted at '{EXPORT}/in ner'")
@@ -140,6 +142,7 @@ def test_mounts_that_come_and_go_are_admitted(site):
     site.mends()
 
 
+@pytest.mark.long
 def test_fuse_gives_hints_and_no_promise(site):
     site.sh("n2", f"mkdir -p /tmp/brick/old; bindfs /tmp/brick {EXPORT}")
     site.doubts("FUSE")
@@ -156,6 +159,7 @@ def test_fuse_gives_hints_and_no_promise(site):
     site.mends()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("path", "words"), [("/srv", "does not watch '/srv'"), ("srv", "whole path")])
 def test_a_follower_learns_what_is_wrong_with_its_path_and_ends_when_closed(site, path, words):
     follower = Follower([unix(site.lab, "n0")], path)
@@ -165,6 +169,7 @@ def test_a_follower_learns_what_is_wrong_with_its_path_and_ends_when_closed(site
             threading.Thread(target=follower.close).start()
 
 
+@pytest.mark.long
 def test_a_node_that_is_cut_off_does_not_speak_for_the_cluster(site):
     follower = Follower([unix(site.lab, "n0")], EXPORT)
     notices = iter(follower)
@@ -186,6 +191,7 @@ def test_a_node_that_is_cut_off_does_not_speak_for_the_cluster(site):
     site.cluster.wait_healthy()
 
 
+@pytest.mark.long
 def test_the_stream_goes_on_with_a_gap_when_its_node_loses_power(site):
     site.catch_up()
     site.lab.power_off("n0")

@@ -155,6 +155,7 @@ def rotate_under_load(keyed: Keyed, times: int, database: str) -> None:
     assert list(problems(run.changes(), run.finals())) == []
 
 
+@pytest.mark.long
 def test_keys_are_replaced_under_load_and_disturbances(keyed: Keyed) -> None:
     rotate_under_load(keyed, 5, "few.tdb")
 
@@ -165,7 +166,8 @@ def test_keys_are_replaced_a_hundred_times_under_load_and_disturbances(keyed: Ke
     rotate_under_load(keyed, 100, "many.tdb")
 
 
-@pytest.mark.parametrize("times", [1, pytest.param(20, marks=[pytest.mark.long, pytest.mark.timeout(1800)])])
+@pytest.mark.long
+@pytest.mark.parametrize("times", [1, pytest.param(20, marks=pytest.mark.timeout(1800))])
 def test_a_daemon_that_dies_during_a_rotation_gets_the_key_when_it_is_back(keyed: Keyed, times: int) -> None:
     wait_until("everything is protected", keyed.all_protected, timeout_s=30)
     *others, victim = keyed.lab.nodes
@@ -211,6 +213,7 @@ def test_a_node_that_was_down_gets_the_new_key_by_itself(keyed: Keyed) -> None:
     assert keyed.status()[0]["uses"] > old
 
 
+@pytest.mark.long
 def test_no_secret_is_in_a_log(keyed: Keyed) -> None:
     wait_until("everything is protected", keyed.all_protected, timeout_s=30)
     keyed.rotate(keyed.lab.nodes[0])

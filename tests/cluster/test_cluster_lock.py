@@ -132,6 +132,7 @@ def others(stand: Stand, host: str) -> list[str]:
     return [each for each in stand.lab.nodes if each != host]
 
 
+@pytest.mark.long
 def test_only_the_leader_holds_the_lock(trio: Stand) -> None:
     leader = trio.wait_one_cluster(trio.lab.nodes)
     assert trio.cluster.tool(leader, "getreclock").stdout == "/cluster/.ctdb/lock\n"
@@ -148,6 +149,7 @@ def test_another_node_takes_the_lock_of_a_leader_that_is_killed(trio: Stand) -> 
     assert trio.wait_one_cluster(trio.lab.nodes) == new
 
 
+@pytest.mark.long
 def test_a_leader_that_stops_hands_the_lock_over(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     trio.cluster.tool(old, "stop")
@@ -172,6 +174,7 @@ def only_the_leader_checks(trio: Stand, leader: str) -> Iterator[None]:
             trio.lab.shell(host, "umount --lazy /cluster/.ctdb")
 
 
+@pytest.mark.long
 def test_after_the_lock_file_is_removed_there_is_one_cluster_again(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     before = trio.generation(old)
@@ -182,6 +185,7 @@ def test_after_the_lock_file_is_removed_there_is_one_cluster_again(trio: Stand) 
     trio.wait_one_cluster(trio.lab.nodes)
 
 
+@pytest.mark.long
 def test_after_the_lock_file_is_replaced_there_is_one_cluster_again(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     before = trio.generation(old)
@@ -194,6 +198,7 @@ def test_after_the_lock_file_is_replaced_there_is_one_cluster_again(trio: Stand)
     trio.wait_one_cluster(trio.lab.nodes)
 
 
+@pytest.mark.long
 def test_no_node_leads_while_the_directory_of_the_lock_is_missing(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     before = trio.generation(old)
@@ -212,6 +217,7 @@ def test_no_node_leads_while_the_directory_of_the_lock_is_missing(trio: Stand) -
     assert 0 < said < 10
 
 
+@pytest.mark.long
 def test_a_leader_without_its_cluster_file_system_is_replaced(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     trio.lab.run(old, ["mount", "-t", "tmpfs", "none", "/cluster"], timeout_s=LIMIT_S)
@@ -222,6 +228,7 @@ def test_a_leader_without_its_cluster_file_system_is_replaced(trio: Stand) -> No
         trio.lab.run(old, ["umount", "/cluster"], timeout_s=LIMIT_S)
 
 
+@pytest.mark.long
 def test_a_node_without_the_cluster_file_system_never_leads_during_a_rolling_restart(trio: Stand) -> None:
     odd = trio.wait_one_cluster(trio.lab.nodes)
     right = others(trio, odd)
@@ -243,6 +250,7 @@ def test_a_node_without_the_cluster_file_system_never_leads_during_a_rolling_res
     assert trio.wait_one_cluster(trio.lab.nodes) != odd
 
 
+@pytest.mark.long
 def test_a_node_with_an_empty_mount_point_is_named_until_it_has_its_file_system(trio: Stand) -> None:
     """It finds no lock at all, so it never finds the leader's lock free."""
     leader = trio.wait_one_cluster(trio.lab.nodes)
@@ -261,6 +269,7 @@ def test_a_node_with_an_empty_mount_point_is_named_until_it_has_its_file_system(
     wait_until("status no longer names it", lambda: not is_named(), timeout_s=LIMIT_S)
 
 
+@pytest.mark.long
 def test_the_death_of_the_lock_helper_loses_the_lock(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     before = trio.generation(old)
@@ -274,6 +283,7 @@ def test_the_death_of_the_lock_helper_loses_the_lock(trio: Stand) -> None:
     trio.wait_one_cluster(trio.lab.nodes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("which", ["trio", "pair"])
 def test_a_stalled_leader_gives_up_the_lock(which: str, request: pytest.FixtureRequest) -> None:
     stand: Stand = request.getfixturevalue(which)
@@ -289,6 +299,7 @@ def test_a_stalled_leader_gives_up_the_lock(which: str, request: pytest.FixtureR
     assert stand.wait_one_cluster(stand.lab.nodes) == new
 
 
+@pytest.mark.long
 def test_two_nodes_with_different_lock_files_one_serves_and_why_explains_the_other(pair: Stand) -> None:
     leader = pair.wait_one_cluster(pair.lab.nodes)
     (other,) = others(pair, leader)

@@ -152,6 +152,7 @@ def test_debians_files_and_databases_are_taken_over_and_given_back(lab: Lab) -> 
     stop(lab, debians)
 
 
+@pytest.mark.long
 def test_a_firewall_rule_between_nodes_is_named(lab: Lab) -> None:
     cluster = Cluster(lab, "ctdbpy", patient=True)
     cluster.configure()

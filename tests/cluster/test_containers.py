@@ -85,6 +85,7 @@ def _wait(lab: Lab, cluster: Cluster, container: HostProcess) -> None:
     wait_until("the node is healthy", is_healthy, timeout_s=LIMIT_S)
 
 
+@pytest.mark.long
 def test_without_interactive_it_moves_to_the_background_once_it_listens(lab: Lab) -> None:
     cluster = Cluster(lab, "ctdbpy", patient=True)
     cluster.configure()

@@ -110,6 +110,7 @@ def goes_on(cluster: Cluster, before: int) -> bool:
     )
 
 
+@pytest.mark.long
 def test_no_question_waits_for_a_paused_node(cluster: Cluster) -> None:
     lab = cluster.lab
     assert ask(cluster, "db attach kept.tdb persistent")[0] == 0

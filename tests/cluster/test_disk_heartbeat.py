@@ -135,6 +135,7 @@ def test_a_node_that_is_cut_off_gives_up_and_keeps_its_power(scene: Scene) -> No
     scene.cluster.wait_healthy()
 
 
+@pytest.mark.long
 def test_a_node_without_power_is_told_from_one_that_is_cut_off(scene: Scene) -> None:
     led, victim, other = scene.leader_and_others()
     scene.lab.power_off(victim)
@@ -153,6 +154,7 @@ def test_a_node_without_power_is_told_from_one_that_is_cut_off(scene: Scene) -> 
     scene.cluster.wait_healthy()
 
 
+@pytest.mark.long
 def test_a_path_that_fails_over_in_time_changes_nothing(scene: Scene) -> None:
     led, victim, _other = scene.leader_and_others()
     scene.path("hang", victim)
@@ -164,6 +166,7 @@ def test_a_path_that_fails_over_in_time_changes_nothing(scene: Scene) -> None:
     assert "recovery" not in scene.log(led)
 
 
+@pytest.mark.long
 def test_a_disk_that_one_node_has_lost_moves_its_addresses_and_one_that_all_have_lost_does_not(
     scene: Scene,
 ) -> None:

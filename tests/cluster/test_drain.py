@@ -132,7 +132,9 @@ def drained() -> Iterator[Drained]:
         yield drained
 
 
-@pytest.mark.parametrize("asked", ["n0", "n1"], ids=["another node", "itself"])
+@pytest.mark.parametrize(
+    "asked", ["n0", pytest.param("n1", marks=pytest.mark.long)], ids=["another node", "itself"]
+)
 def test_a_drained_node_is_stopped_without_addresses_and_clients(drained: Drained, asked: str) -> None:
     program = drained.serve("n1", min(drained.carried("n1")), "smbd")
     drained.drain(1, asked=asked)
@@ -145,6 +147,7 @@ def test_a_drained_node_is_stopped_without_addresses_and_clients(drained: Draine
     drained.hold.close()
 
 
+@pytest.mark.long
 def test_records_that_only_the_drained_node_had_are_not_lost(drained: Drained) -> None:
     run = Run(drained.cluster, "kept.tdb", keys=5)
     run.start("n0", 100)
@@ -156,6 +159,7 @@ def test_records_that_only_the_drained_node_had_are_not_lost(drained: Drained) -
     drained.resume(1)
 
 
+@pytest.mark.long
 def test_drain_waits_for_remaining_clients_and_cuts_them_off_only_if_asked(drained: Drained) -> None:
     program = drained.serve("n1", min(drained.carried("n1")), "stubborn")
     with pytest.raises(ClientError, match=r"1 clients' connections \(10.78.0.9 to .*\) are left after 0.3 s"):
@@ -170,6 +174,7 @@ def test_drain_waits_for_remaining_clients_and_cuts_them_off_only_if_asked(drain
     drained.resume(1)
 
 
+@pytest.mark.long
 def test_the_last_node_that_can_serve_is_not_drained(drained: Drained) -> None:
     drained.drain(1)
     drained.drain(2)
@@ -183,6 +188,7 @@ def test_the_last_node_that_can_serve_is_not_drained(drained: Drained) -> None:
     drained.wait_counts([2, 2, 2])
 
 
+@pytest.mark.long
 def test_every_node_knows_why_an_address_is_where_it_is(drained: Drained) -> None:
     moved = min(drained.carried("n1"))
     drained.drain(1)
@@ -209,6 +215,7 @@ def wait_said(log: Path, word: str) -> None:
     wait_until(f"'{log.name}' says {word}", lambda: word in log.read_text(), timeout_s=LIMIT_S)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["address moved", "node stopped", "daemon killed"])
 def test_clients_that_are_just_connecting_learn_that_their_address_moved(drained: Drained, how: str) -> None:
     """The node has accepted them, but no program has told the daemon yet.

@@ -136,10 +136,22 @@ _FAULTS: dict[str, tuple[Callable[[Watched, str], None], Callable[[Watched, str]
         lambda watched, host: watched.cluster.start(host),
     ),
 }
+_IN_EVERY_RUN = {("power off", "leader"), ("private link cut", "other")}
 
 
-@pytest.mark.parametrize("is_leader", [True, False], ids=["leader", "other"])
-@pytest.mark.parametrize("fault", _FAULTS)
+@pytest.mark.parametrize(
+    ("fault", "is_leader"),
+    [
+        pytest.param(
+            fault,
+            who == "leader",
+            id=f"{fault}-{who}",
+            marks=() if (fault, who) in _IN_EVERY_RUN else pytest.mark.long,
+        )
+        for fault in _FAULTS
+        for who in ("leader", "other")
+    ],
+)
 def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
     watched: Watched, fault: str, is_leader: bool
 ) -> None:

@@ -145,6 +145,7 @@ def test_debians_daemon_cannot_be_told_to_fence() -> None:
         Cluster(Lab(nodes=2), "debian", fencing=True)
 
 
+@pytest.mark.long
 def test_a_cluster_that_starts_with_one_node_missing_fences_no_node(cluster: Cluster) -> None:
     running, missing = cluster.lab.nodes[:2], cluster.lab.nodes[2]
     scene = Scene(cluster)
@@ -165,6 +166,7 @@ _LOSSES: dict[str, Callable[[Lab, str], None]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_leader", [True, False], ids=["leader", "other"])
 @pytest.mark.parametrize("loss", _LOSSES)
 def test_a_lost_node_is_switched_off_before_the_others_continue(
@@ -197,6 +199,7 @@ def test_a_lost_node_is_switched_off_before_the_others_continue(
     assert scene.log(leads).count(_FENCES) == 1
 
 
+@pytest.mark.long
 def test_a_node_with_a_killed_daemon_keeps_its_power(scene: Scene) -> None:
     victim = scene.others(scene.leader())[0]
     stay = scene.others(victim)
@@ -209,6 +212,7 @@ def test_a_node_with_a_killed_daemon_keeps_its_power(scene: Scene) -> None:
     scene.nobody_is_fenced()
 
 
+@pytest.mark.long
 def test_while_the_fence_command_fails_all_nodes_wait_until_an_administrator_confirms(
     scene: Scene,
 ) -> None:

@@ -94,6 +94,7 @@ def send(cluster: Cluster, host: str, pid: int, number: signal.Signals) -> None:
     cluster.lab.run(host, ["kill", f"-{number.name.removeprefix('SIG')}", str(pid)], timeout_s=10)
 
 
+@pytest.mark.long
 def test_a_paused_host_is_declared_silent_and_is_suspended_before_it_serves_again(cluster: Cluster) -> None:
     others = [Log(cluster, host) for host in ("n0", "n1")]
     sleeper = Log(cluster, "n2")
@@ -112,6 +113,7 @@ def test_a_paused_host_is_declared_silent_and_is_suspended_before_it_serves_agai
     assert max(missed) < stopped < resumed
 
 
+@pytest.mark.long
 def test_a_killed_guard_is_started_again_and_no_node_is_declared_silent(cluster: Cluster) -> None:
     own, *others = (Log(cluster, host) for host in ("n1", "n0", "n2"))
     guard = guard_of(cluster, "n1")
@@ -139,6 +141,7 @@ def test_a_hanging_daemon_is_declared_silent_although_its_guard_lives(cluster: C
     sleeper.wait("serves again after it was suspended: ")
 
 
+@pytest.mark.long
 def test_a_killed_daemon_is_reported_by_its_guard(cluster: Cluster) -> None:
     log = Log(cluster, "n0")
     cluster.kill("n2")
@@ -159,6 +162,7 @@ def quiet(cluster: Cluster, *hosts: str) -> Iterator[None]:
             cluster.lab.run(host, ["nft", "delete", "table", "inet", "quiet"], timeout_s=10)
 
 
+@pytest.mark.long
 def test_a_port_that_is_closed_while_nodes_serve_stops_none_of_them(cluster: Cluster) -> None:
     """As when a firewall is reloaded on every host."""
     logs = {host: Log(cluster, host) for host in cluster.lab.nodes}
@@ -172,6 +176,7 @@ def test_a_port_that_is_closed_while_nodes_serve_stops_none_of_them(cluster: Clu
     assert not any(log.has("suspended until|is silent") for log in logs.values())
 
 
+@pytest.mark.long
 def test_a_port_that_is_closed_before_a_node_starts_does_not_keep_it_out(cluster: Cluster) -> None:
     cluster.stop("n2")
     logs = {host: Log(cluster, host) for host in cluster.lab.nodes}

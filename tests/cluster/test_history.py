@@ -132,6 +132,7 @@ def test_recoveries_lose_no_change(cluster: Cluster) -> None:
     assert _moved(changes) > 10_000
 
 
+@pytest.mark.long
 def test_killed_clients_do_not_block_the_others(cluster: Cluster) -> None:
     run = Run(cluster, "killed.tdb", keys=20)
     run.start_everywhere(2, 40_000)
@@ -145,6 +146,7 @@ def test_killed_clients_do_not_block_the_others(cluster: Cluster) -> None:
     assert len(changes) >= 2 * _NODES * 40_000
 
 
+@pytest.mark.long
 def test_a_record_moves_on_after_its_holder_is_killed(cluster: Cluster) -> None:
     """The only record stays locked until its holder is killed. Then all other clients get it."""
     run = Run(cluster, "held.tdb", keys=1)
@@ -162,6 +164,7 @@ def test_a_record_moves_on_after_its_holder_is_killed(cluster: Cluster) -> None:
     assert len(changes) == 10 + 2 * _NODES * 2_000
 
 
+@pytest.mark.long
 def test_copies_show_the_value_of_the_record(cluster: Cluster) -> None:
     run = Run(cluster, "copied.tdb", keys=200)
     for host in cluster.lab.nodes:

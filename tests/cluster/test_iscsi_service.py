@@ -278,6 +278,7 @@ def test_acknowledged_writes_survive_the_node_and_other_initiators_notice_nothin
     stage.settle()
 
 
+@pytest.mark.long
 def test_a_paused_host_keeps_its_luns_until_it_has_stopped_serving_them(stage: Stage) -> None:
     address = ADDRESSES[1]
     host = stage.host_of(address)
@@ -313,6 +314,7 @@ def open_files(stage: Stage, host: str) -> list[str]:
     return stage.lab.run(host, ["ls", "-l", *files], timeout_s=20, check=False).stdout.split() if pids else []
 
 
+@pytest.mark.long
 def test_moving_one_address_does_not_disturb_another(stage: Stage) -> None:
     neighbour, address = ADDRESSES[:2]
     host, before = stage.wait_served(neighbour), stage.wait_served(address)
@@ -331,6 +333,7 @@ def test_moving_one_address_does_not_disturb_another(stage: Stage) -> None:
     assert bystander.again == []
 
 
+@pytest.mark.long
 def test_a_killed_daemon_takes_its_tgtds_with_it(stage: Stage) -> None:
     address = ADDRESSES[2]
     host = stage.host_of(address)
@@ -346,6 +349,7 @@ def test_a_killed_daemon_takes_its_tgtds_with_it(stage: Stage) -> None:
     stage.settle()
 
 
+@pytest.mark.long
 def test_a_tgtd_that_dies_is_restarted_on_its_node(stage: Stage) -> None:
     address = ADDRESSES[0]
     host = stage.wait_served(address)
@@ -359,6 +363,7 @@ def test_a_tgtd_that_dies_is_restarted_on_its_node(stage: Stage) -> None:
     assert writer.ask("verify") == "done"
 
 
+@pytest.mark.long
 def test_a_tgtd_that_hangs_loses_its_address_and_is_ended_first(stage: Stage) -> None:
     address = ADDRESSES[1]
     host = stage.wait_served(address)
@@ -376,6 +381,7 @@ def test_a_tgtd_that_hangs_loses_its_address_and_is_ended_first(stage: Stage) ->
     stage.settle()
 
 
+@pytest.mark.long
 def test_on_a_full_file_system_writes_fail_and_are_never_acknowledged(stage: Stage) -> None:
     address = stage.lab.address("n0")
     prepare = (
@@ -402,6 +408,7 @@ def test_on_a_full_file_system_writes_fail_and_are_never_acknowledged(stage: Sta
         tgtd.kill()
 
 
+@pytest.mark.long
 def test_reservations_are_lost_in_a_move_and_initiators_are_told(
     stage: Stage,
 ) -> None:

@@ -94,6 +94,7 @@ def test_a_host_has_its_own_name_files_and_processes(lab: Lab) -> None:
     assert len(processes) == 2  # Process 1, and ps itself.
 
 
+@pytest.mark.long
 def test_a_host_has_the_administrators_command(lab: Lab) -> None:
     assert lab.run("n0", ["ctdbctl", "--help"], timeout_s=30).stdout.startswith("Usage: ctdbctl")
 
@@ -104,12 +105,14 @@ def test_a_host_cannot_write_files_of_the_machine(lab: Lab) -> None:
     assert "Read-only file system" in done.stderr
 
 
+@pytest.mark.long
 def test_a_user_can_be_added_to_one_host(lab: Lab) -> None:
     lab.run("n0", ["useradd", "--no-create-home", "carol"], timeout_s=10)
     assert lab.run("n0", ["id", "-un", "carol"], timeout_s=5).stdout == "carol\n"
     assert lab.run("n1", ["id", "carol"], timeout_s=5, check=False).returncode != 0
 
 
+@pytest.mark.long
 def test_run_passes_input_output_environment_and_exit_code(lab: Lab) -> None:
     script = 'cat; echo "$WORD" >&2; exit 7'
     done = lab.run("n0", ["sh", "-c", script], timeout_s=5, check=False, input="in\n", env={"WORD": "err"})
@@ -120,17 +123,20 @@ def test_run_passes_input_output_environment_and_exit_code(lab: Lab) -> None:
         lab.run("n0", ["frobnicate"], timeout_s=5)
 
 
+@pytest.mark.long
 def test_a_command_gets_its_three_streams_and_nothing_else(lab: Lab) -> None:
     opened = lab.run("n0", ["sh", "-c", "ls /proc/$$/fd"], timeout_s=5).stdout.split()
     assert opened == ["0", "1", "2"]
 
 
+@pytest.mark.long
 def test_run_kills_a_command_that_takes_too_long_with_its_whole_group(lab: Lab) -> None:
     with pytest.raises(LabError, match=r"still runs after 3 s; it said:\nbegun"):
         lab.run("n0", ["sh", "-c", "echo begun; sleep 1000 & sleep 1000"], timeout_s=3)
     _wait_no_process(lab, "n0", "sleep")
 
 
+@pytest.mark.long
 def test_a_spawned_command_takes_signals_and_dies_with_its_handle(lab: Lab) -> None:
     log = lab.path("n0", "/var/log/spawned")
     first = lab.spawn("n0", ["sleep", "1000"], log)
@@ -142,6 +148,7 @@ def test_a_spawned_command_takes_signals_and_dies_with_its_handle(lab: Lab) -> N
     _wait_no_process(lab, "n0", "sleep")
 
 
+@pytest.mark.long
 def test_a_host_survives_commands_after_their_caller_disconnects(lab: Lab) -> None:
     for _ in range(100):
         ours, theirs = socket.socketpair()
@@ -153,6 +160,7 @@ def test_a_host_survives_commands_after_their_caller_disconnects(lab: Lab) -> No
     assert lab.run("c0", ["true"], timeout_s=10).returncode == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("manner", ["pulled", "silent"])
 def test_a_cut_cable_carries_nothing_until_it_is_mended(lab: Lab, manner: str) -> None:
     lab.cut("n1", "private", manner=manner)
@@ -167,6 +175,7 @@ def test_a_cut_cable_carries_nothing_until_it_is_mended(lab: Lab, manner: str) -
     assert _hears(lab, "c0", "n1-pub")
 
 
+@pytest.mark.long
 def test_a_silenced_host_is_not_heard_by_one_peer_and_hears_it(lab: Lab) -> None:
     program = "import socket; s = socket.socket(2, 2); s.settimeout({}); s.bind(('', 700)); {}"
     hear = program.format(10, "print(s.recv(9))")
@@ -199,6 +208,7 @@ def _round_trip_ms(lab: Lab, host: str, other: str) -> float:
     return float(said.rpartition(" = ")[2].partition("/")[0])
 
 
+@pytest.mark.long
 def test_a_distant_host_answers_after_the_round_trip(lab: Lab) -> None:
     lab.delay("n1", 150, jitter_ms=5)
     assert _round_trip_ms(lab, "n0", "n1-pub") < 150 <= _round_trip_ms(lab, "n0", "n1")
@@ -208,6 +218,7 @@ def test_a_distant_host_answers_after_the_round_trip(lab: Lab) -> None:
     assert _round_trip_ms(lab, "n0", "n1") < 150
 
 
+@pytest.mark.long
 def test_hosts_of_one_site_are_near_each_other_and_a_line_can_be_cut(lab: Lab) -> None:
     lab.delay(["n0", "n1"], 100, side="public")
     assert _round_trip_ms(lab, "n0", "n1-pub") < 100 <= _round_trip_ms(lab, "c0", "n0-pub")
@@ -240,6 +251,7 @@ def test_a_power_cut_kills_every_process_at_once_and_keeps_the_disk(lab: Lab) ->
     assert _hears(lab, "n0", "n1")
 
 
+@pytest.mark.long
 def test_a_power_cut_is_silent_towards_peers(lab: Lab) -> None:
     """A peer's TCP connection neither closes nor resets, as if the plug of a real machine was pulled."""
     listen = (
@@ -262,6 +274,7 @@ def test_a_power_cut_is_silent_towards_peers(lab: Lab) -> None:
     lab.power_on("n1")
 
 
+@pytest.mark.long
 def test_a_paused_host_does_nothing_until_it_continues(lab: Lab) -> None:
     log = lab.path("n1", "/tmp/ticks")
     ticking = lab.spawn("n1", ["sh", "-c", "while :; do echo tick; sleep 0.01; done"], log)
@@ -282,6 +295,7 @@ def _ask_strip(lab: Lab, host: str, *arguments: str) -> subprocess.CompletedProc
     return lab.run(host, argv, timeout_s=30, check=False)
 
 
+@pytest.mark.long
 def test_a_node_switches_a_paused_host_off_and_on_again(lab: Lab) -> None:
     address = lab.address("n1", "private")
     log = lab.path("n1", "/var/log/x")
@@ -304,6 +318,7 @@ def test_a_node_switches_a_paused_host_off_and_on_again(lab: Lab) -> None:
     assert _ask_strip(lab, "n1", "status", "1", address).stdout == "on\n", "it has it again after a boot"
 
 
+@pytest.mark.long
 def test_the_power_strip_refuses_unknown_commands_and_is_closed_to_clients(lab: Lab) -> None:
     done = _ask_strip(lab, "n0", "off", "2", "10.77.0.9")
     assert done.returncode == 1
@@ -316,6 +331,7 @@ def test_the_power_strip_refuses_unknown_commands_and_is_closed_to_clients(lab: 
     assert lab.power("n1") == "on"
 
 
+@pytest.mark.long
 def test_silent_connections_to_the_power_strip_delay_no_other_program(lab: Lab) -> None:
     mute = (
         "import socket; all = [socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in range(10)]; "
@@ -333,6 +349,7 @@ def test_silent_connections_to_the_power_strip_delay_no_other_program(lab: Lab) 
     lab.power_on("n1")
 
 
+@pytest.mark.long
 def test_an_unknown_host_or_side_is_refused_by_name(lab: Lab) -> None:
     with pytest.raises(LabError, match="cannot find host 'n9': the lab has n0, n1, c0"):
         lab.power_off("n9")
@@ -342,6 +359,7 @@ def test_an_unknown_host_or_side_is_refused_by_name(lab: Lab) -> None:
         lab.power_on("n0")
 
 
+@pytest.mark.long
 def test_two_labs_do_not_hear_each_other(lab: Lab) -> None:
     with Lab(nodes=1, clients=0) as other:
         assert not _hears(other, "n0", other.address("n0", "private").removesuffix(".1") + ".2")
@@ -375,6 +393,7 @@ def test_a_killed_owner_leaves_nothing() -> None:
         _wait_gone(own)
 
 
+@pytest.mark.long
 def test_a_killed_keeper_takes_the_lab_with_it_and_sweep_removes_the_rest() -> None:
     with _owner() as (_, name):
         place, keeping = _place_of(name)
@@ -446,6 +465,7 @@ def _wait_no_process(lab: Lab, host: str, name: str) -> None:
     )
 
 
+@pytest.mark.long
 def test_a_server_is_on_both_networks_and_has_no_cluster_directory() -> None:
     with Lab(nodes=1, clients=1, servers=["store"]) as lab:
         assert _hears(lab, "n0", "store") and _hears(lab, "c0", "store-pub")
@@ -453,12 +473,14 @@ def test_a_server_is_on_both_networks_and_has_no_cluster_directory() -> None:
         assert list(Lab.find(lab.name).layout.servers) == ["store"]
 
 
+@pytest.mark.long
 def test_nodes_share_no_files_in_an_empty_mount_point() -> None:
     with Lab(nodes=2, clients=0, cluster="empty") as lab:
         lab.shell("n0", "touch /cluster/own")
         assert lab.shell("n1", "ls /cluster") == ""
 
 
+@pytest.mark.long
 def test_a_shared_directory_behind_fuse_has_common_locks_and_can_be_paused() -> None:
     with Lab(nodes=2, clients=0, cluster="fuse") as lab:
         lock = [sys.executable, "-c", _LOCK_AND_STAY]

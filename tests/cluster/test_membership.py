@@ -217,6 +217,7 @@ def test_a_leader_cut_off_from_two_stops_and_comes_back(begin: Begin) -> None:
     )
 
 
+@pytest.mark.long
 def test_a_node_without_its_private_link_is_cut_off_although_the_public_one_is_up(begin: Begin) -> None:
     scene = begin("pulled.tdb")
     lost = scene.others(scene.leader())[0]
@@ -235,6 +236,7 @@ def test_a_node_without_its_private_link_is_cut_off_although_the_public_one_is_u
     _tells_of_a_loss(scene, lost)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("manner", ["mute", "deaf"])
 def test_a_leader_with_a_one_way_link_to_a_node_continues_without_that_node(
     begin: Begin, manner: str
@@ -261,6 +263,7 @@ def test_a_leader_with_a_one_way_link_to_a_node_continues_without_that_node(
     _tells_of_a_loss(scene, lost)
 
 
+@pytest.mark.long
 def test_if_two_nodes_lose_each_other_one_way_the_leader_bans_one(begin: Begin) -> None:
     scene = begin("mesh.tdb")
     leader = scene.leader()
@@ -286,6 +289,7 @@ def test_if_two_nodes_lose_each_other_one_way_the_leader_bans_one(begin: Begin) 
     )
 
 
+@pytest.mark.long
 def test_a_host_that_was_paused_for_five_seconds_comes_back(begin: Begin) -> None:
     scene = begin("paused.tdb")
     lost = scene.leader()
@@ -310,6 +314,7 @@ def test_a_host_that_was_paused_for_five_seconds_comes_back(begin: Begin) -> Non
     )
 
 
+@pytest.mark.long
 def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> None:
     scene = begin("flaps.tdb")
     leader = scene.leader()
@@ -332,6 +337,7 @@ def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> Non
     scene.check()
 
 
+@pytest.mark.long
 def test_a_node_with_a_full_disk_is_left_out_at_once_when_it_joins_and_as_a_member(begin: Begin) -> None:
     scene = begin("full.tdb")
     cluster, leader = scene.cluster, scene.leader()
@@ -368,6 +374,7 @@ def test_a_node_with_a_full_disk_is_left_out_at_once_when_it_joins_and_as_a_memb
     scene.check()
 
 
+@pytest.mark.long
 def test_a_daemon_killed_during_a_recovery_does_not_stop_it(begin: Begin) -> None:
     scene = begin("killed.tdb")
     leader = scene.leader()

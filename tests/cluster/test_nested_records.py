@@ -101,6 +101,7 @@ def test_a_recovery_gives_the_program_its_second_record(cluster: Cluster) -> Non
     cluster.wait_healthy()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lost", ["leader", "follower"])
 def test_the_program_goes_on_when_the_owner_of_its_second_record_loses_power(
     cluster: Cluster, lost: str
@@ -117,6 +118,7 @@ def test_the_program_goes_on_when_the_owner_of_its_second_record_loses_power(
     assert cluster.pid(host) == daemon
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", [0, 1], ids=["leader", "follower"])
 def test_a_program_that_never_lets_go_is_named_and_the_other_nodes_go_on(
     cluster: Cluster, place: int

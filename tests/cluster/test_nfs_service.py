@@ -127,6 +127,7 @@ def held(nfs: NfsCluster) -> Held:
     return Held(nfs)
 
 
+@pytest.mark.long
 def test_a_lock_is_valid_on_the_whole_cluster(nfs: NfsCluster, held: Held) -> None:
     assert held.thief.ask(*held.steal()) == "denied"
     free = (*held.steal()[:3], 500, 10, False)
@@ -134,6 +135,7 @@ def test_a_lock_is_valid_on_the_whole_cluster(nfs: NfsCluster, held: Held) -> No
     assert held.holder.ask("lock", held.address_b, held.file, 500, 10, False) == "denied"
 
 
+@pytest.mark.long
 def test_the_lock_node_sees_clients_and_not_forwarders(nfs: NfsCluster, held: Held) -> None:
     assert held.thief.ask("lock", held.address_c, held.file, 500, 10, False) == "granted"
     clients = {nfs.lab.address("c0"), nfs.lab.address("c1")}
@@ -143,6 +145,7 @@ def test_the_lock_node_sees_clients_and_not_forwarders(nfs: NfsCluster, held: He
         assert len(watched) == (2 if host == held.lock_node else 0), host
 
 
+@pytest.mark.long
 def test_a_status_monitor_without_privileges_sees_the_lock_holders(nfs: NfsCluster, held: Held) -> None:
     user = nfs.lab.run(held.lock_node, ["ps", "-o", "user=", "-C", "rpc.statd"], timeout_s=LIMIT_S).stdout
     assert user.split() == ["statd"]
@@ -150,6 +153,7 @@ def test_a_status_monitor_without_privileges_sees_the_lock_holders(nfs: NfsClust
     assert again == ["granted"] * 3
 
 
+@pytest.mark.long
 def test_locks_are_granted_while_an_address_moves(nfs: NfsCluster, held: Held) -> None:
     """The lock node lives, so clients need not reclaim their locks."""
     for node in (held.b, held.c):
@@ -199,6 +203,7 @@ def test_a_kernels_client_of_nfsv4_keeps_its_lock_when_its_address_moves(nfs: Nf
         guest.close()
 
 
+@pytest.mark.long
 def test_a_lock_manager_at_another_port_is_reported(nfs: NfsCluster, held: Held) -> None:
     script = "/etc/ctdb/events/legacy/61.nlm-forward.script"
     other = {"CTDB_BASE": "/etc/ctdb", "CTDB_NFS_LOCK_PORT": "600"}
@@ -207,6 +212,7 @@ def test_a_lock_manager_at_another_port_is_reported(nfs: NfsCluster, held: Held)
     assert "the lock manager listens at tcp port 599, and not at CTDB_NFS_LOCK_PORT=600" in ended.stdout
 
 
+@pytest.mark.long
 def test_a_lock_that_was_waited_for_is_granted_from_the_address_that_was_asked(
     nfs: NfsCluster, held: Held
 ) -> None:
@@ -219,6 +225,7 @@ def test_a_lock_that_was_waited_for_is_granted_from_the_address_that_was_asked(
     assert held.worker.ask("unlock", held.address_c, *place) == "granted"
 
 
+@pytest.mark.long
 def test_a_client_that_restarts_frees_its_locks_through_any_address(nfs: NfsCluster, held: Held) -> None:
     assert held.holder.ask("restart", held.address_b) == nfs.lab.address("c0")
     wait_until("the range is free", lambda: held.thief.ask(*held.steal()) == "granted", timeout_s=LIMIT_S)
@@ -251,6 +258,7 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
     assert sorted(steps, key=log.index) == steps
 
 
+@pytest.mark.long
 def test_a_node_that_returns_is_a_forwarder(nfs: NfsCluster, held: Held) -> None:
     nfs.lab.power_off(held.lock_node)
     held.told()
@@ -266,6 +274,7 @@ def test_a_node_that_returns_is_a_forwarder(nfs: NfsCluster, held: Held) -> None
     assert held.thief.ask("lock", address, held.file, *RANGE, False) in ("denied", "grace")
 
 
+@pytest.mark.long
 def test_after_the_lock_node_is_disabled_clients_can_reclaim_their_locks(nfs: NfsCluster, held: Held) -> None:
     lock_node = nfs.lock_node(held.b)
     held.holder.ask("forget_notices")
@@ -280,6 +289,7 @@ def test_after_the_lock_node_is_disabled_clients_can_reclaim_their_locks(nfs: Nf
     nfs.cluster.wait_healthy()
 
 
+@pytest.mark.long
 def test_after_a_server_crash_another_node_is_the_lock_node(nfs: NfsCluster, held: Held) -> None:
     lock_node = nfs.lock_node(held.b)
     held.holder.ask("forget_notices")
@@ -292,6 +302,7 @@ def test_after_a_server_crash_another_node_is_the_lock_node(nfs: NfsCluster, hel
     assert held.thief.ask("lock", other, held.file, *RANGE, False) in ("grace", "denied")
 
 
+@pytest.mark.long
 def test_without_a_lock_node_locks_move_with_their_address(nfs: NfsCluster, held: Held) -> None:
     for host in nfs.lab.nodes:
         nfs.cluster.tool(host, "event", "script", "disable", "legacy", "61.nlm-forward")

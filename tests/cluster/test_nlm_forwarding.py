@@ -79,6 +79,7 @@ def test_the_lock_node_sees_the_client_and_answers_from_the_address_that_was_ask
     assert asker.ask(protocol) == f"n0 {stage.client}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", ["udp", "tcp"])
 def test_a_call_of_the_lock_node_comes_from_the_address_that_the_client_asked(
     stage: Stage, asker: Asker, protocol: str
@@ -92,11 +93,13 @@ def test_a_call_of_the_lock_node_comes_from_the_address_that_the_client_asked(
         back.close()
 
 
+@pytest.mark.long
 def test_the_lock_node_serves_its_own_clients(stage: Stage, asker: Asker) -> None:
     stage.lock_node("1")
     assert asker.ask("udp") == f"n1 {stage.client}"
 
 
+@pytest.mark.long
 def test_the_same_client_port_reaches_the_next_lock_node(stage: Stage, asker: Asker) -> None:
     assert asker.ask("udp") == f"n0 {stage.client}"
     stage.part("n2", "2")
@@ -106,6 +109,7 @@ def test_the_same_client_port_reaches_the_next_lock_node(stage: Stage, asker: As
     assert asker.ask("udp") == f"n2 {stage.client}"
 
 
+@pytest.mark.long
 def test_a_connection_to_a_node_that_is_gone_is_reset(stage: Stage, asker: Asker) -> None:
     assert asker.ask("tcp") == f"n0 {stage.client}"
     stage.lab.cut("n0", manner="silent")
@@ -119,11 +123,13 @@ def test_a_connection_to_a_node_that_is_gone_is_reset(stage: Stage, asker: Asker
         stage.lab.mend("n0")
 
 
+@pytest.mark.long
 def test_without_a_lock_node_there_is_no_answer(stage: Stage, asker: Asker) -> None:
     stage.part("n1", "-")
     assert asker.ask("udp") == "silence"
 
 
+@pytest.mark.long
 def test_a_node_that_knows_no_other_nodes_answers_itself(stage: Stage, asker: Asker) -> None:
     assert asker.ask("udp") == f"n0 {stage.client}"
     argv = [sys.executable, "-m", ECHO, "apply", "0", "-", stage.public]
@@ -136,11 +142,13 @@ def test_a_node_that_knows_no_other_nodes_answers_itself(stage: Stage, asker: As
         here.close()
 
 
+@pytest.mark.long
 def test_a_former_lock_node_does_not_serve_late_forwarders(stage: Stage, asker: Asker) -> None:
     stage.part("n0", "2")
     assert asker.ask("udp") == "silence"
 
 
+@pytest.mark.long
 def test_only_lock_traffic_is_forwarded(stage: Stage, asker: Asker) -> None:
     node = stage.lab.address("n0", "private")
     stage.lab.run("c0", ["ip", "route", "replace", f"{node}/32", "via", stage.public], timeout_s=5)

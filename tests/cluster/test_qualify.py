@@ -80,6 +80,7 @@ def not_passed(report: Report) -> dict[str, str]:
     return {each.name: each.text for each in report.results if each.outcome is not Outcome.PASSED}
 
 
+@pytest.mark.long
 def test_a_file_system_without_mistakes_passes(crew: Crew) -> None:
     report = look(crew, f"{PLACE}/none", "places", "locks", "data", "names", "files", "hints")
     # What FUSE lacks: shared mappings without a cache, and leases and notification between its clients.
@@ -89,6 +90,7 @@ def test_a_file_system_without_mistakes_passes(crew: Crew) -> None:
     assert report.advice["kernel oplocks"] == report.advice["kernel change notify"] == "no"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_each_mistake_is_noticed(crew: Crew, mistake: str) -> None:
     found = one(look(crew, f"{PLACE}/{mistake}", mistake))
@@ -96,12 +98,14 @@ def test_each_mistake_is_noticed(crew: Crew, mistake: str) -> None:
     print(found.text)
 
 
+@pytest.mark.long
 def test_a_full_file_system_ends_with_a_verdict(crew: Crew) -> None:
     report = look(crew, f"{PLACE}/full", "places.same", "data.closed")
     assert report.verdict is Verdict.NOT_TESTED
     assert all("No space left on device" in each.text for each in report.results)
 
 
+@pytest.mark.long
 def test_one_kernel_has_leases_notification_and_mappings_for_all(crew: Crew) -> None:
     assert not_passed(look(crew, "/cluster", "hints", "data.mapped")) == {}
 
@@ -119,6 +123,7 @@ def test_the_cluster_lock_has_to_be_one_file(lab: Lab, crew: Crew) -> None:
         assert [*lab.path(host, "/var/lib/ctdb").glob(f"{PREFIX}*")] == []
 
 
+@pytest.mark.long
 def test_the_network_between_the_nodes_is_sound(crew: Crew) -> None:
     report = look(crew, "/cluster", "network.links", "network.moves", spare="10.78.0.250/24")
     assert not_passed(report) == {}
@@ -126,6 +131,7 @@ def test_the_network_between_the_nodes_is_sound(crew: Crew) -> None:
     assert links.pairs["median round trip, ms"].keys() == {"0-1", "0-2", "1-0", "1-2", "2-0", "2-1"}
 
 
+@pytest.mark.long
 def test_a_firewall_between_the_nodes_is_named(lab: Lab, crew: Crew) -> None:
     for host in lab.nodes:
         shell(
@@ -144,6 +150,7 @@ def test_a_firewall_between_the_nodes_is_named(lab: Lab, crew: Crew) -> None:
     assert "open TCP and UDP port 4379" in found.repair
 
 
+@pytest.mark.long
 def test_faults_of_the_network_are_named(lab: Lab, crew: Crew) -> None:
     lab.silence("n1", "n2", "private")
     try:
@@ -192,6 +199,7 @@ def test_a_slow_disk_a_wrong_clock_and_low_limits_of_a_node_are_named(lab: Lab) 
     assert "only 100 signals may wait" in found["nodes.limits"]
 
 
+@pytest.mark.long
 def test_locks_of_a_node_that_is_cut_off_are_watched(lab: Lab) -> None:
     crew = start(lab)
     try:

@@ -85,6 +85,7 @@ def stand() -> Iterator[Stand]:
         yield Stand(lab)
 
 
+@pytest.mark.long
 def test_after_growth_to_three_nodes_one_side_of_a_cut_serves(stand: Stand) -> None:
     stand.grow()
     leader = stand.leader()

@@ -125,6 +125,7 @@ def test_a_running_cluster_becomes_secure_while_clients_write(lab: Lab) -> None:
     assert list(problems(run.changes(), run.finals())) == []
 
 
+@pytest.mark.long
 def test_a_node_without_the_key_is_refused_with_one_line_and_let_in_with_it(lab: Lab) -> None:
     key = "0a1b2c3d " + "5e" * 32 + "\n"
     cluster = Cluster(lab, "ctdbpy", patient=True)

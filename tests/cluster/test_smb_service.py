@@ -108,6 +108,7 @@ def served() -> Iterator[Served]:
         yield served
 
 
+@pytest.mark.long
 def test_an_smbd_that_hangs_loses_its_addresses_until_it_continues(served: Served) -> None:
     [address] = served.on_host("n0")
     pid = str(served.samba.pid("n0"))
@@ -151,6 +152,7 @@ def test_a_kernel_client_keeps_copying_while_its_address_moves(served: Served) -
         guest.close()
 
 
+@pytest.mark.long
 def test_a_missing_share_directory_makes_the_node_unhealthy(served: Served) -> None:
     # As if the cluster file system was not mounted there.
     served.lab.run("n1", ["mount", "-t", "tmpfs", "none", "/cluster"], timeout_s=10)
@@ -159,6 +161,7 @@ def test_a_missing_share_directory_makes_the_node_unhealthy(served: Served) -> N
     served.settle()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not os.path.exists("/dev/fuse"), reason="needs /dev/fuse")
 def test_a_hanging_share_makes_the_node_unhealthy_and_blocks_only_one_process(
     served: Served,
@@ -183,6 +186,7 @@ def test_a_killed_smbd_loses_its_addresses_until_it_is_started(served: Served) -
     served.settle()
 
 
+@pytest.mark.long
 def test_smbd_ends_and_starts_with_its_cluster_daemon(served: Served) -> None:
     served.cluster.stop("n0")
     assert served.smbds("n0") == []

@@ -112,7 +112,9 @@ def test_a_capture_of_the_private_network_holds_no_key_name_or_value(site: Site)
     assert frames(" || ".join(hidden)) == 0
 
 
-@pytest.mark.parametrize("who", ["a host that is no node", "an ordinary user of a node"])
+@pytest.mark.parametrize(
+    "who", ["a host that is no node", pytest.param("an ordinary user of a node", marks=pytest.mark.long)]
+)
 def test_strangers_change_nothing_and_each_kind_is_one_line(site: Site, who: str) -> None:
     host, options = (site.outsider, ()) if who == "a host that is no node" else ("n1", ("--ordinary",))
     generation = site.generation()
@@ -129,6 +131,7 @@ def test_strangers_change_nothing_and_each_kind_is_one_line(site: Site, who: str
     assert all(site.lab.address(host, "private") in line or "node 1" in line for line in counts), counts
 
 
+@pytest.mark.long
 def test_the_tools_refuse_an_ordinary_user(site: Site) -> None:
     user = ["setpriv", "--reuid", str(NOBODY), "--regid", str(NOBODY), "--clear-groups"]
     for command in (["ctdb", "status"], ["ctdb", "ban", "60"], ["cat", KEY_FILE]):
@@ -136,6 +139,7 @@ def test_the_tools_refuse_an_ordinary_user(site: Site) -> None:
         assert done.returncode != 0, command
 
 
+@pytest.mark.long
 def test_a_key_that_others_can_read_is_named_with_its_repair(site: Site) -> None:
     lab, cluster = site.lab, site.cluster
     site.stop_clients()
@@ -162,10 +166,12 @@ def test_a_key_that_others_can_read_is_named_with_its_repair(site: Site) -> None
     lab.run("n2", ["chown", "0:0", KEY_FILE], timeout_s=30)
 
 
+@pytest.mark.long
 def test_a_host_with_the_address_of_a_lost_node_does_not_become_that_node(site: Site) -> None:
     lab, cluster = site.lab, site.cluster
     address = lab.address("n2", "private")
     lab.power_off("n2")
+    wait_until("node 2 is lost", lambda: "DISCONNECTED" in cluster.tool("n0", "status").stdout, timeout_s=60)
     cluster.wait_healthy(["n0", "n1"])
     lab.run(site.outsider, ["ip", "address", "add", f"{address}/24", "dev", "priv0"], timeout_s=30)
     # Otherwise the kernel sends to the lost host for up to a minute.

@@ -113,6 +113,7 @@ def nodes() -> Iterator[Nodes]:
         yield nodes
 
 
+@pytest.mark.long
 def test_a_full_file_system_makes_unhealthy_until_there_is_room(nodes: Nodes) -> None:
     nodes.sh("n1", f"head -c 900k /dev/zero >{SMALL}/much")
     reason = f"file system '{SMALL}' is at "
@@ -164,12 +165,14 @@ def check_a_connection_is_tickled_and_ended(nodes: Nodes, host: str, address: st
     wait_until("the connection is ended", lambda: heard.read_text() != "", timeout_s=LIMIT_S)
 
 
+@pytest.mark.long
 def test_connections_are_tickled_and_ended(nodes: Nodes) -> None:
     check_a_connection_is_tickled_and_ended(nodes, "n2", min(nodes.on_host("n2") & set(ADDRESSES)))
     nodes.cluster.tool("n2", "enable")
     nodes.cluster.wait_healthy()
 
 
+@pytest.mark.long
 def test_routes_move_with_their_address(nodes: Nodes) -> None:
     wait_until("each address has its routes", nodes.are_routes_right, timeout_s=LIMIT_S)
     address = min(nodes.on_host("n1") & set(ADDRESSES))
@@ -179,6 +182,7 @@ def test_routes_move_with_their_address(nodes: Nodes) -> None:
     assert f"ctdb.{address}" in nodes.lab.path("n2", "/etc/iproute2/rt_tables").read_text()
 
 
+@pytest.mark.long
 def test_the_leader_has_made_a_backup(nodes: Nodes) -> None:
     def backups() -> list[str]:
         return nodes.sh("n0", "ls /cluster/backups/*.tar.gz", check=False).split()

@@ -36,7 +36,7 @@ def generations(cluster: Cluster) -> set[int]:
 
 
 @pytest.mark.parametrize(("nodes", "remote"), [(2, 1), (3, 1), (4, 1), (5, 2)])
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_all_faults_lose_nothing(seed: int, nodes: int, remote: int) -> None:
     assert run(seed, nodes=nodes, remote=remote, addresses=2, fencing=seed == 2).changes > 100
 

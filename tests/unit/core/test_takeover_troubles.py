@@ -96,7 +96,7 @@ class Troubles:
 
 @pytest.mark.parametrize(
     ("seed", "slice_"),
-    [(0, SLICE), (2, 1), *(pytest.param(*each, marks=pytest.mark.long) for each in ((1, SLICE), (3, 500)))],
+    [(2, 1), *(pytest.param(*each, marks=pytest.mark.long) for each in ((0, SLICE), (1, SLICE), (3, 500)))],
 )
 def test_during_any_failure_no_address_is_on_two_nodes(
     seed: int, slice_: int, monkeypatch: pytest.MonkeyPatch

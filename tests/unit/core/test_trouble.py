@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -80,6 +81,7 @@ def mend(cluster: Cluster) -> None:
                 cluster.link(pnn, other)
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(st.lists(troubles, max_size=15))
 def test_after_any_faults_the_cluster_becomes_stable(steps: list[tuple[str, object, object]]) -> None:

@@ -189,6 +189,7 @@ def test_a_slow_client_of_a_traverse_makes_the_other_nodes_wait(pair: list[Daemo
         assert len(list(other.traverse(db_id))) == 3000
 
 
+@pytest.mark.long
 def test_a_recovery_of_large_databases_does_not_fill_memory_on_the_source_nodes(pair: list[Daemon]) -> None:
     first, second = pair
     with first.connect() as here, second.connect() as there:
