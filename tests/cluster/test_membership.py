@@ -321,10 +321,11 @@ def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> Non
     lost = scene.others(leader)[0]
     number = lost[1:]
     settled = rf"recovery done in .* lmasters \[0, 1, 2\]|node {number} is banned for"
-    began_ns = time.monotonic_ns()
     for flaps in range(1, 6):
+        began_ns = time.monotonic_ns()
         scene.lab.cut(lost, "private", manner="silent")
         scene.wait_for_lines(leader, rf"node {number} flags .* -> DISCONNECTED.*: it is silent", flaps)
+        scene.lose(lost, began_ns)
         # The node is taken back, or has to wait.
         before = scene.count(leader, settled)
         scene.lab.mend(lost)
@@ -333,7 +334,6 @@ def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> Non
     scene.tells(leader, f"node {number} is banned for .* its link broke [0-9]+ times in the last minute")
     said = scene.cluster.lab.run(leader, ["ctdbctl", "why", number], timeout_s=30).stdout
     assert "switch port and duplex" in said and "it is taken back in " in said, said
-    scene.lose(lost, began_ns)
     scene.check()
 
 

@@ -170,6 +170,8 @@ def test_a_key_that_others_can_read_is_named_with_its_repair(site: Site) -> None
 def test_a_host_with_the_address_of_a_lost_node_does_not_become_that_node(site: Site) -> None:
     lab, cluster = site.lab, site.cluster
     address = lab.address("n2", "private")
+    site.stop_clients()
+    site.run = site.start_clients("later.tdb", "n0", "n1")
     lab.power_off("n2")
     wait_until("node 2 is lost", lambda: "DISCONNECTED" in cluster.tool("n0", "status").stdout, timeout_s=60)
     cluster.wait_healthy(["n0", "n1"])
