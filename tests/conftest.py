@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import faulthandler
+import gc
 import os
 import signal
 from pathlib import Path
@@ -33,6 +34,8 @@ hypothesis.settings.register_profile(
 def pytest_configure(config: pytest.Config) -> None:
     """Mark the run, and turn the first signal into an orderly end of the session."""
     _choose_examples(is_random=config.getoption("--long"))
+    # Each worker collects thousands of tests. By default the garbage collector doubles the time for that.
+    gc.set_threshold(100_000)
     os.environ.setdefault(leftovers.MARK_VARIABLE, f"{os.getpid()}")
     # ./dev runs us in the background of a shell, where SIGINT is ignored at the start.
     signal.signal(signal.SIGINT, _stop)
@@ -91,6 +94,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         raise pytest.UsageError(f"cannot run {len(needing_root)} tests with CI=true: they need root")
     for item in needing_root:
         item.add_marker(pytest.mark.skip(reason="needs root"))
+
+
+def pytest_collection_finish() -> None:
+    """The collected tests stay until the end, so the garbage collector need not visit them again."""
+    gc.freeze()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -56,9 +56,7 @@ def cluster() -> Iterator[Cluster]:
         for host in lab.nodes:
             file = lab.path(host, "/etc/ctdbpy/cluster.yaml")
             file.parent.mkdir(exist_ok=True)
-            file.write_text(
-                f"nodes:\n{nodes}addresses:\n{addresses}settings:\n{settings}tunables: {TUNABLES}\n"
-            )
+            file.write_text(f"nodes:\n{nodes}addresses:\n{addresses}settings:\n{settings}{TUNABLES}")
             script = lab.path(host, "/etc/ctdb/events/legacy/50.samba.script")
             script.parent.mkdir(parents=True, exist_ok=True)
             script.write_text(SCRIPT)
