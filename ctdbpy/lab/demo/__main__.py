@@ -77,7 +77,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--mailboxes",
         type=int,
-        default=500,
+        default=60,
         metavar="N",
         help="how large the store is (default: %(default)s)",
     )
