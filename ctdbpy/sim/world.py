@@ -77,6 +77,15 @@ class World:
             f"{STEPS_MAX} calls were made within {seconds} s: the cluster does not come to rest"
         )
 
+    def advance(self) -> None:
+        """Let time pass until the next call is due, but do not make it."""
+        self.now_s = max(self.now_s, self._queue[0][0])
+
+    def step(self) -> None:
+        """Make the next call."""
+        self.advance()
+        heapq.heappop(self._queue)[2]()
+
     def run_until(self, is_so: Callable[[], bool], limit_s: float, step_s: float = 0.05) -> bool:
         """Let time pass until `is_so` returns True. Returns False if that takes longer than the limit."""
         end_s = self.now_s + limit_s

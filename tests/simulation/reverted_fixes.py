@@ -42,17 +42,23 @@ class RevertedFix:
 
     def survives(self) -> str:
         """Run the test in a patched copy of the tree. Returns why it did not fail, or "" if it did."""
+        ran = self.run("pytest", "-q", "--exitfirst", "--long", self.test)
+        return "" if ran.returncode == pytest.ExitCode.TESTS_FAILED else ran.stdout
+
+    def run(self, module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """Run a module in a patched copy of the tree. The status is 2 if there can be no such copy."""
         with tempfile.TemporaryDirectory(prefix="ctdbpy-mutant-") as directory:
             tree = Path(directory)
             _copy_tree(tree)
             if (applied := self.apply(tree)).returncode:
-                return f"the patch does not apply:\n{applied.stdout}"
+                return subprocess.CompletedProcess(module, 2, f"the patch does not apply:\n{applied.stdout}")
             if any(name.endswith(_COMPILED) for name in self._lines_after("+++ ")):
                 built = _run([sys.executable, "setup.py", "-q", "build_ext", "--inplace"], tree)
                 if built.returncode:
-                    return f"the patched tree does not compile:\n{built.stdout}"
-            ran = _run([sys.executable, "-m", "pytest", "-q", "--exitfirst", "--long", self.test], tree)
-        return "" if ran.returncode == pytest.ExitCode.TESTS_FAILED else ran.stdout
+                    return subprocess.CompletedProcess(
+                        module, 2, f"the tree does not compile:\n{built.stdout}"
+                    )
+            return _run([sys.executable, "-m", module, *arguments], tree)
 
     def _lines_after(self, prefix: str) -> list[str]:
         lines = self.path.read_text(encoding="utf-8").splitlines()

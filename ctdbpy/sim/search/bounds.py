@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What is searched. A bound is written as on the command line: cluster, start, and a word for each move."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.sim.search.choices import Choice
+from ctdbpy.sim.search.faults import FAULTS
+from ctdbpy.sim.search.paths import SETUPS, STARTS
+
+_FINER: Final = (Choice.FIRST, Choice.ENDS, Choice.CHANGES, Choice.STEPS)
+
+
+@dataclass(frozen=True, slots=True)
+class Level:
+    """The choices for one move of a path: `steps`, or `steps=crash,cut` for only these faults."""
+
+    choice: Choice
+    only: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        return f"{self.choice.value}={','.join(self.only)}" if self.only else self.choice.value
+
+    @classmethod
+    def parse(cls, text: str) -> Level:
+        """The opposite of `str`. Raises `ValueError`."""
+        choice, _, names = text.partition("=")
+        only = tuple(names.split(",")) if names else ()
+        if unknown := [name for name in only if name not in FAULTS]:
+            raise ValueError(f"there is no fault {unknown[0]!r}, only {', '.join(FAULTS)}")
+        return cls(Choice(choice), only)
+
+    def includes(self, other: Level) -> bool:
+        """True if this level tries each move that the other one tries."""
+        if Choice.DELAYS in (self.choice, other.choice):
+            return self.choice is other.choice
+        is_finer = _FINER.index(self.choice) >= _FINER.index(other.choice)
+        return is_finer and set(other.only or FAULTS) <= set(self.only or FAULTS)
+
+
+@dataclass(frozen=True, slots=True)
+class Bound:
+    """All paths from a start that make at most one move of each level, in this order, and skip no level."""
+
+    setup: str
+    start: str
+    levels: tuple[Level, ...]
+
+    def __str__(self) -> str:
+        return " ".join(map(str, (self.setup, self.start, *self.levels)))
+
+    @classmethod
+    def parse(cls, text: str) -> Bound:
+        """The opposite of `str`. Raises `ValueError`."""
+        setup, start, *levels = text.split()
+        if setup not in SETUPS or start not in STARTS:
+            raise ValueError(f"begin with one of {', '.join(SETUPS)}, then one of {', '.join(STARTS)}")
+        return cls(setup, start, tuple(map(Level.parse, levels)))
+
+    def includes(self, other: Bound) -> bool:
+        """True if each path of the other bound is one of this bound."""
+        is_alike = (self.setup, self.start) == (other.setup, other.start)
+        is_as_deep = len(self.levels) >= len(other.levels)
+        return is_alike and is_as_deep and all(map(Level.includes, self.levels, other.levels))
+
+
+def _table(*rows: str) -> tuple[Bound, ...]:
+    return tuple(map(Bound.parse, rows))
+
+
+_OF_LOCK: Final = "lock_lost,lock_hangs,lock_fails,unmount"
+
+#: For the gate: 20 s of CPU time at most.
+SMALL: Final = _table(
+    "2-lock cold first",
+    "2-lock rest first",
+    "2-lock rest first=cut first",
+    "3-majority rest first",
+    f"3-majority-lock rest first={_OF_LOCK}",
+)
+#: Ten minutes of CPU time at most.
+FULL: Final = _table(
+    "2-lock cold steps",
+    "2-lock cold delays",
+    "2-lock rest steps",
+    "2-lock rest first changes",
+    "2-lock rest first=crash,power,cut,lock_lost delays",
+    "3-majority cold changes",
+    "3-majority rest steps=power,cut",
+    "3-majority rest first ends",
+    "3-majority rest first=power delays",
+    "3-majority-lock cold first",
+    f"3-majority-lock rest first={_OF_LOCK} ends=power,isolate",
+    "3-lock cold first",
+    "3-lock rest first first=power,lock_lost",
+)

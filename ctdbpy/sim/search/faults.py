@@ -1,0 +1,104 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The faults of the search. To add one, give it a row in `FAULTS`. `Faults.mend` must repair it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum
+from itertools import combinations, permutations
+from typing import Final
+
+from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.node import SimNode
+
+#: A daemon that restarts is away for this time: less than the others need to go on without it.
+RESTART_S: Final = 0.005
+#: A pause outlasts the leases of its node, and an election of the others.
+PAUSE_S: Final = 1.6
+
+
+class Target(Enum):
+    """What a fault happens to."""
+
+    NODE = "node"
+    LINK = "link"
+    #: One direction of a link.
+    PATH = "path"
+    CLUSTER = "cluster"
+
+    def among(self, nodes: int) -> list[tuple[int, ...]]:
+        """All such targets in a cluster of this size, each as the numbers of its nodes."""
+        match self:
+            case Target.NODE:
+                return [(pnn,) for pnn in range(nodes)]
+            case Target.LINK:
+                return list(combinations(range(nodes), 2))
+            case Target.PATH:
+                return list(permutations(range(nodes), 2))
+            case Target.CLUSTER:
+                return [()]
+
+
+def _all_up(_cluster: Cluster, *nodes: SimNode) -> bool:
+    return all(node.is_up for node in nodes)
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """Both functions get the cluster and the nodes of the target."""
+
+    target: Target
+    happen: Callable[..., None]
+    is_possible: Callable[..., bool] = _all_up
+    needs_lock: bool = False
+
+
+def _runs(_cluster: Cluster, node: SimNode) -> bool:
+    return node.is_up and not node.is_held
+
+
+def _restart(cluster: Cluster, node: SimNode) -> None:
+    node.crash()
+    cluster.world.later(RESTART_S, lambda: None if node.is_up else node.boot())
+
+
+def _stop(cluster: Cluster, node: SimNode) -> None:
+    cluster.end_programs(node)
+    cluster.faults.set_stopped(node, True)
+    cluster.node_gone(node)
+
+
+def _can_stop(cluster: Cluster, node: SimNode) -> bool:
+    active = [each for each in cluster.nodes if each.is_up and each.node.state.own.is_active]
+    return node in active and len(active) > 1 and not node.is_held
+
+
+FAULTS: Final = {
+    "crash": Fault(Target.NODE, lambda _, node: node.crash(), _runs),
+    "power": Fault(Target.NODE, lambda _, node: node.power_off()),
+    "restart": Fault(Target.NODE, _restart, _runs),
+    "pause": Fault(Target.NODE, lambda _, node: node.pause(PAUSE_S), _runs),
+    "stop": Fault(Target.NODE, _stop, _can_stop),
+    "isolate": Fault(
+        Target.NODE,
+        lambda cluster, node: cluster.network.split([node.pnn]),
+        # With two nodes, this is `cut`.
+        lambda cluster, node: node.is_up and len(cluster.nodes) > 2,
+    ),
+    "cut": Fault(Target.LINK, lambda cluster, one, other: cluster.network.cut(one.pnn, other.pnn)),
+    "cut_one_way": Fault(
+        Target.PATH, lambda cluster, one, other: cluster.network.cut(one.pnn, other.pnn, both=False)
+    ),
+    "reset": Fault(Target.LINK, lambda cluster, one, other: cluster.network.reset(one.pnn, other.pnn)),
+    "lock_lost": Fault(
+        Target.NODE,
+        lambda cluster, _: cluster.lock.lose(),
+        lambda cluster, node: cluster.lock.holder == node.pnn,
+        needs_lock=True,
+    ),
+    "lock_hangs": Fault(Target.CLUSTER, lambda cluster: cluster.lock.hang(), needs_lock=True),
+    "lock_fails": Fault(Target.CLUSTER, lambda cluster: cluster.lock.refuse(), needs_lock=True),
+    "unmount": Fault(Target.NODE, lambda cluster, node: cluster.lock.unmount(node), needs_lock=True),
+    "repair": Fault(Target.CLUSTER, lambda cluster: cluster.faults.mend()),
+}

@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""One path of the search: the simulator's cluster and checkers, a small workload, and a list of moves."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.core.state import Quorum
+from ctdbpy.sim.clients import Client, own_key
+from ctdbpy.sim.cluster import DATABASE, PERSISTENT, REST_LIMIT_S, Cluster
+from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.search.faults import FAULTS
+from ctdbpy.sim.search.timing import Timing
+from ctdbpy.sim.transactions import Transactor
+from ctdbpy.wire.constants import RunState
+
+#: A path goes on for this time after its last move. Then everything is repaired.
+HOLD_S: Final = 2.0
+#: A path with more steps before its repair has nodes that never stop sending.
+STEPS_MAX: Final = 20_000
+#: How often a program changes its record. This is less than `checkers.LATE_S`.
+WRITE_S: Final = 0.045
+#: How often programs are started on nodes that have none, and look whether a transaction is due.
+LOOK_S: Final = 0.15
+#: The moves that are no faults: see `Timing`.
+LATE: Final = "late"
+RESENT: Final = "resent"
+
+
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """A kind of cluster."""
+
+    nodes: int
+    quorum: Quorum
+    has_lock: bool = True
+
+
+SETUPS: Final = {
+    "2-lock": Setup(2, Quorum.LOCK),
+    "3-majority": Setup(3, Quorum.MAJORITY, has_lock=False),
+    "3-majority-lock": Setup(3, Quorum.MAJORITY),
+    "3-lock": Setup(3, Quorum.LOCK),
+}
+#: cold: all nodes boot at once, for the first time. rest: they serve, and have committed a transaction.
+STARTS: Final = ("cold", "rest")
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """A fault or a delay, just before a step. `numbers` name the fault's nodes, or the duration."""
+
+    step: int
+    name: str
+    numbers: tuple[int, ...]
+
+    def __str__(self) -> str:
+        return ":".join(map(str, (self.step, self.name, *self.numbers)))
+
+    @classmethod
+    def parse(cls, text: str) -> Move:
+        """The opposite of `str`. Raises `ValueError`."""
+        step, name, *numbers = text.split(":")
+        if name not in (*FAULTS, LATE, RESENT):
+            raise ValueError(f"there is no move {name!r}")
+        return cls(int(step), name, tuple(map(int, numbers)))
+
+
+class Path(Cluster):
+    """A cluster that goes step by step. A step is a fault, or one call of the simulator's queue."""
+
+    def __init__(self, setup: str, start: str) -> None:
+        """Make the machines. `begin` starts them."""
+        self.setup = SETUPS[setup]
+        super().__init__(0, nodes=self.setup.nodes, quorum=self.setup.quorum)
+        self.lock.is_beside_majority = self.setup.has_lock and self.setup.quorum is Quorum.MAJORITY
+        self.timing = self.world.random = Timing()
+        for node in self.nodes:
+            node.disk_random = self.timing
+        self.moves: list[Move] = []
+        #: Steps since the start, until the repair.
+        self.steps = 0
+        #: The generations that have had their transaction since the last fault.
+        self.committed_in: set[int] = set()
+        self._names = (setup, start)
+        self._fault: Move | None = None
+        self._end_s = 0.0
+        self._is_peace = False
+        self._majority_served_s = 0.0
+
+    @property
+    def command(self) -> str:
+        """The command that repeats this path and prints what happens."""
+        return " ".join(("python -m ctdbpy.sim.search --replay", *self._names, *map(str, self.moves)))
+
+    def begin(self) -> None:
+        """Bring the cluster to the state in which the search starts."""
+        for node in self.nodes:
+            node.boot()
+        self._look()
+        if self._names[1] == "rest":
+            self.come_to_rest()
+            has_committed = self.world.run_until(
+                lambda: bool(self.committed_in) and self._is_answered(), HOLD_S
+            )
+            assert has_committed, "the cluster is at rest, but commits no transaction"
+            self.committed_in.clear()
+        self._end_s = self.world.now_s + HOLD_S
+        self.world.advance()
+
+    @property
+    def is_over(self) -> bool:
+        """True if nothing but the repair is left."""
+        return self.world.now_s >= self._end_s
+
+    @property
+    def has_fault_due(self) -> bool:
+        """True if the next step is a fault."""
+        return self._fault is not None
+
+    def make(self, move: Move) -> None:
+        """Go on to the step of this move, and have the move happen in it."""
+        self.go_to(move.step)
+        self.moves.append(move)
+        self._end_s = self.world.now_s + HOLD_S
+        if move.name in FAULTS:
+            self._fault = move
+        else:
+            self.world.say(f"move {move}")
+            (self.timing.late if move.name == LATE else self.timing.resent).update(move.numbers)
+
+    def go_to(self, step: int) -> None:
+        """Take all steps before this one."""
+        while self.steps < step:
+            self.step()
+
+    def step(self) -> None:
+        """Take one step, and let time pass until the next one is due."""
+        self.steps += 1
+        assert self.steps < STEPS_MAX, f"the nodes have not calmed down after {STEPS_MAX} steps"
+        if self._fault is None:
+            self.world.step()
+            self.world.advance()
+            return
+        move, self._fault = self._fault, None
+        self.world.say(f"move {move}")
+        self.committed_in.clear()
+        FAULTS[move.name].happen(self, *(self.nodes[pnn] for pnn in move.numbers))
+
+    def finish(self) -> None:
+        """Go on without further moves, and repair everything. The cluster must come to rest with all data."""
+        while not self.is_over:
+            self.step()
+        self._check_majority()
+        self.world.say("peace")
+        self._is_peace = True
+        for program in self._programs:
+            program.is_stopped = True
+        self.faults.mend()
+        self.world.run_until(lambda: self._is_answered() and not self.unrest(), REST_LIMIT_S)
+        self.come_to_rest(0.0)
+        for checker in self.checkers:
+            checker.at_rest()
+
+    def _check_majority(self) -> None:
+        """A majority that has served rides out one fault, and any number of faults of the lock."""
+        names = [move.name for move in self.moves if move.name in FAULTS and move.name != "repair"]
+        if self.quorum is Quorum.MAJORITY and self._names[1] == "rest":
+            is_due = sum(not FAULTS[name].needs_lock for name in names) <= 1
+            if is_due and self._majority_served_s < self._end_s - HOLD_S / 2:
+                raise self._others.fail(
+                    f"no majority has served in the last {HOLD_S / 2} s before the repair"
+                )
+
+    def _is_answered(self) -> bool:
+        return all(program.asked_s is None for program in self._programs if program.lives)
+
+    def _look(self) -> None:
+        if sum(map(_serves, self.nodes)) * 2 > len(self.nodes):
+            self._majority_served_s = self.world.now_s
+        if not self._is_peace:
+            self.start_programs()
+            self.world.later(LOOK_S, self._look)
+
+    def start_programs(self) -> None:
+        """Start two programs on every node that serves: one for its own record, one for transactions."""
+        self._programs[:] = [program for program in self._programs if program.lives]
+        running = {(program.node, type(program)) for program in self._programs}
+        for node in filter(_serves, self.nodes):
+            if (node, _Writer) not in running:
+                own = [own_key(node)]
+                self._programs.append(_Writer(self.world, node, DATABASE, own, self._changed, (0.0, 0.0)))
+            if (node, _Committer) not in running:
+                committer = _Committer(self.world, node, PERSISTENT, self._turn, self._committed)
+                committer.committed_in = self.committed_in
+                self._programs.append(committer)
+
+
+def _serves(node: SimNode) -> bool:
+    if not node.is_up or node.is_held:
+        return False
+    state = node.node.state
+    is_running = state.runstate is RunState.RUNNING and state.own.is_active
+    return is_running and not state.lease.suspended and not state.is_recovering
+
+
+class _Writer(Client):
+    """Changes its record whenever it can, so that the checkers see each node that serves."""
+
+    def pause(self, _seconds: float, act: Callable[[], None]) -> None:
+        self.later(WRITE_S, act)
+
+
+class _Committer(Transactor):
+    """Commits a transaction if its node's generation has had none since the last fault."""
+
+    think_s = (0.0, 0.0)
+    committed_in: set[int]
+
+    def pause(self, _seconds: float, act: Callable[[], None]) -> None:
+        self.later(LOOK_S, act)
+
+    def _try(self) -> None:
+        if self.lives and self.node.node.state.generation in self.committed_in:
+            self._next()
+        else:
+            super()._try()
+
+    def _commit(self) -> None:
+        self.committed_in.add(self.node.node.state.generation)
+        super()._commit()

@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Follows all branches of a bound, depth first.
+
+Nodes hold coroutines and compiled objects, which Python cannot copy. So each branch runs in a forked process,
+and what paths have in common runs once.
+"""
+
+from __future__ import annotations
+
+import gc
+import traceback
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Protocol, TypeVar
+
+from ctdbpy.sim.search.bounds import Bound, Level
+from ctdbpy.sim.search.choices import scout
+from ctdbpy.sim.search.paths import Move, Path
+
+_Result = TypeVar("_Result")
+
+
+class Fork(Protocol):
+    """Starts the work in a copy of this process. The returned function waits for its result."""
+
+    def __call__(self, work: Callable[[], _Result], /) -> Callable[[], _Result]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """What went wrong on a path, and the command that repeats it."""
+
+    text: str
+    command: str
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """What a search has covered, and what it has found."""
+
+    paths: int = 0
+    #: States before the repair. Those that paths share count once.
+    states: int = 0
+    #: Steps of the longest path, until its repair.
+    longest: int = 0
+    failures: tuple[Failure, ...] = ()
+
+    def __add__(self, other: Outcome) -> Outcome:
+        return Outcome(
+            self.paths + other.paths,
+            self.states + other.states,
+            max(self.longest, other.longest),
+            self.failures + other.failures,
+        )
+
+
+def search(bound: Bound, fork: Fork, *, jobs: int = 1, keeps_going: bool = False) -> Outcome:
+    """Run every path of the bound.
+
+    `jobs` processes share the first moves. Each stops at its first failure, unless it `keeps_going`.
+    """
+    results = [fork(partial(_Search(fork, job, jobs, keeps_going).run, bound)) for job in range(jobs)]
+    return sum((result() for result in results), Outcome())
+
+
+def follow(path: Path, moves: Sequence[Move]) -> Outcome:
+    """Run a new path with these moves."""
+
+    def run() -> None:
+        path.begin()
+        for move in moves:
+            path.make(move)
+        path.finish()
+
+    return _checked(path, run)
+
+
+@dataclass(frozen=True, slots=True)
+class _Search:
+    """The share of one job."""
+
+    fork: Fork
+    job: int
+    jobs: int
+    keeps_going: bool
+
+    def run(self, bound: Bound) -> Outcome:
+        # Processes are short-lived, and a collection would make the kernel copy all their pages.
+        gc.disable()
+        path = Path(bound.setup, bound.start)
+        outcome = _checked(path, path.begin)
+        if outcome.failures:
+            return outcome if self.job == 0 else Outcome()
+        return self._explore(path, bound.levels)
+
+    def _explore(self, path: Path, levels: Sequence[Level]) -> Outcome:
+        """Run the path without further moves, then each branch. Uses the path up."""
+        outcome, moves = self.fork(partial(_scout, path, levels[0]))() if levels else _scout(path, None)
+        if not path.moves:
+            outcome, moves = outcome if self.job == 0 else Outcome(), moves[self.job :: self.jobs]
+        for move in moves:
+            if outcome.failures and not self.keeps_going:
+                break
+            path.go_to(move.step)
+            outcome += self.fork(partial(self._branch, path, move, levels[1:]))()
+        return outcome
+
+    def _branch(self, path: Path, move: Move, levels: Sequence[Level]) -> Outcome:
+        path.make(move)
+        return self._explore(path, levels)
+
+
+def _scout(path: Path, level: Level | None) -> tuple[Outcome, list[Move]]:
+    moves: list[Move] = []
+
+    def run() -> None:
+        if level is not None:
+            moves.extend(scout(path, level.choice, level.only))
+        path.finish()
+
+    return _checked(path, run), moves
+
+
+def _checked(path: Path, run: Callable[[], None]) -> Outcome:
+    """Any exception counts as a failure, with its traceback: it may be a mistake of the simulator."""
+    before, failure = path.steps, ""
+    try:
+        run()
+    except AssertionError as error:
+        failure = str(error) or traceback.format_exc(limit=-4)
+    except Exception:
+        failure = traceback.format_exc()
+    return Outcome(1, path.steps - before, path.steps, (Failure(failure, path.command),) if failure else ())
