@@ -23,6 +23,8 @@ TROUBLE: Final = "trouble"
 FAILING: Final = "recoveries fail"
 #: Part of a node's text if it cannot lead for lack of the lock.
 NO_LOCK: Final = "cannot take cluster lock"
+#: Part of a node's text if its lock is slow, or lies on a local disk.
+_LOCK_IS_USELESS: Final = r"cluster lock .*does not answer|does not serve: cluster lock"
 #: Part of a remote node's text if it reaches no node of the main site.
 CUT_OFF: Final = "cut off from the main site"
 
@@ -152,13 +154,14 @@ def _outage(sight: Sight) -> Iterator[Finding]:
         # The leader's reason comes last, because the last one is shown: it is the most precise.
         failed += [text for node in present for text in sight.said(node.pnn, TROUBLE) if FAILING in text]
         up = sum(not _is_gone(node) for node in sight.nodes)
-        if 2 * up <= len(sight.nodes) and sight.leader is None:
+        troubles = [text for node in present for text in sight.said(node.pnn, TROUBLE)]
+        if useless := [text for text in troubles if re.search(_LOCK_IS_USELESS, text)]:
+            whys = useless
+        elif 2 * up <= len(sight.nodes) and sight.leader is None:
             whys = [f"{up} of {len(sight.nodes)} nodes {'is' if up == 1 else 'are'} up, and no node leads"]
         elif failed:
             whys = [f"the recovery does not succeed: {failed[-1]}"]
-        elif locked := [
-            text for node in present for text in sight.said(node.pnn, TROUBLE) if NO_LOCK in text
-        ]:
+        elif locked := [text for text in troubles if NO_LOCK in text]:
             whys = [f"no node leads: {locked[0]}"]
         else:
             whys = ["no node leads"]
@@ -331,6 +334,10 @@ _HINTS: Final = (
         "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
     ),
     (r"cluster lock.*mount the cluster file system", "mount the cluster file system on that node"),
+    (
+        r"cluster lock.*(slow or hangs|has not answered|do(es)? not end)",
+        "check the lock's file system or service; if it is only slow, raise 'cluster lock timeout'",
+    ),
     (
         r"cluster lock",
         "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",

@@ -29,6 +29,7 @@ class Settings:
     log_format: str = "text"
     cluster_lock: str | None = None
     recovery_lock: str | None = None
+    lock_timeout_s: int = 120
     leader_capability: bool = True
     leader_timeout_s: int = 5
     node_address: str | None = None

@@ -127,6 +127,16 @@ SETTINGS: tuple[SettingSpec, ...] = (
     ),
     SettingSpec(
         "cluster",
+        "cluster lock timeout",
+        "lock_timeout_s",
+        "seconds, from 1",
+        "120",
+        "How long a node waits for the cluster lock to answer, when it takes the lock and while it holds it.",
+        read_integer(1),
+        unit="s",
+    ),
+    SettingSpec(
+        "cluster",
         "leader capability",
         "leader_capability",
         _BOOL,

@@ -26,7 +26,7 @@ from ctdbpy.core.leader.cluster_lock import ClusterLock
 from ctdbpy.core.leader.election import Election
 from ctdbpy.core.leader.fitness import Fitness
 from ctdbpy.core.leader.leader_loop import LeaderLoop
-from ctdbpy.core.leader.one_lock import OneLock
+from ctdbpy.core.leader.lock_consistency import LockConsistency
 from ctdbpy.core.leader.reachability import Reachability
 from ctdbpy.core.leader.recovery import Recovery
 from ctdbpy.core.leader.remote_nodes import RemoteNodes
@@ -143,13 +143,12 @@ class Components:
         self.statistics_collector = StatisticsCollector(state)
         self.cluster_lock = ClusterLock(
             state,
-            on_lost=lambda reason: self.election.resign(f"the cluster lock is lost: {reason}"),
-            on_free=lambda leader, hold: self.one_lock.found_free(leader, hold),
+            on_free=lambda leader, hold: self.lock_consistency.found_free(leader, hold),
             on_latency=self.statistics_collector.note_reclock,
             on_check_latency=self.statistics_collector.note_reclock_check,
         )
-        self.one_lock: OneLock = OneLock(state, self.cluster_lock, self.flags)
-        self.election: Election = Election(state, self.routing, self.cluster_lock)
+        self.lock_consistency: LockConsistency = LockConsistency(state, self.cluster_lock, self.flags)
+        self.election = Election(state, self.cluster_lock, self.profiles.settle)
         self.watchdogs = Watchdogs(state, self.routing)
         self.third_nodes = ThirdNodes(state, self.routing)
         self.fencing = Fencing(state, self.runner, self.watchdogs, self.third_nodes)
@@ -181,12 +180,10 @@ class Components:
             state,
             self.runner,
             self.routing,
-            self.election,
             self.recovery,
             self.returns,
             self.reachability,
             self.fencing,
-            self.cluster_lock,
             self.agreeing,
         )
         self._machines: tuple[_Machine, ...] = (
@@ -197,7 +194,7 @@ class Components:
             self.health,
             self.serve_lease,
             self.cluster_lock,
-            self.one_lock,
+            self.lock_consistency,
             self.fitness,
             self.election,
             self.leader_loop,
@@ -245,7 +242,8 @@ class Components:
         self.profiles.settle()
         self.keys.settle()
         self.freezes.settle()
-        self.one_lock.settle()
+        self.cluster_lock.settle()
+        self.lock_consistency.settle()
         self.fitness.settle()
         self.election.settle()
         self.serve_lease.settle()
@@ -280,6 +278,13 @@ class Components:
                 database.left_generation = INVALID_GENERATION
         self.distances.settle()
 
+    def validate_membership(self) -> None:
+        """Assert the invariants of docs/membership.md that one node can check."""
+        self.election.validate()
+        self.serve_lease.validate()
+        self.cluster_lock.validate()
+        self.lock_consistency.validate()
+
     def memory(self) -> MemoryReport:
         """An estimate of the memory that this node's tables use."""
         tables: dict[str, Sized | int] = {
@@ -300,7 +305,7 @@ class Components:
         state.runstate = RunState.SHUTDOWN
         state.emit(NotifyServiceManager("shutting down", False))
         self.self_reports.leave(reason)
-        self.election.resign("it shuts down")
+        self.election.step_down("it shuts down")
         for name in ("init", "setup", "startup"):
             # These events only bring the node up. Shutting down must not wait for them.
             self.events.stop(name)

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from ctdbpy.core.inputs import DiskSight, DiskState, PeerState
+from ctdbpy.core.roles import Service
 from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.structures import VnnMap
 
@@ -15,6 +16,7 @@ from ctdbpy.wire.structures import VnnMap
 class Lease:
     """This node's permission to serve. `membership.serve_lease` changes it."""
 
+    service: Service = Service.STARTING
     #: Enough nodes confirm that they hear this one (`inputs.LeaseHeld`), or none has to.
     is_held: bool = False
     #: Why this node is suspended, "" if it is not.
@@ -41,6 +43,8 @@ class Hearing:
     link_broken_since_s: dict[int, float] = field(default_factory=dict)
     #: This node has had a link to another one: other nodes may have copies of its records, or own them.
     was_ever_linked: bool = False
+    #: From `failover.addresses`: False if this node has public addresses, and all their interfaces are down.
+    reaches_clients: bool = True
 
 
 @dataclass(slots=True)
@@ -74,6 +78,17 @@ class LockFacts:
     doubt: str = ""
     #: The file system of the lock file, if no other host can see that file system.
     disk: str = ""
+    #: Such a file system, on which two nodes have seen one and the same lock: they run on one host.
+    shared_disk: str = ""
+    #: The last attempt or check has failed. It is no failure if another node holds the lock.
+    fails: bool = False
+    #: This node holds the lock, but its file system does not answer, and may have released it.
+    is_stalled: bool = False
+
+    @property
+    def is_shown_shared(self) -> bool:
+        """False if the lock lies on a disk of this host, and no other node has been seen to use it."""
+        return self.disk in ("", self.shared_disk)
 
 
 @dataclass(slots=True)

@@ -436,6 +436,14 @@ class LockLost:
 
 
 @immutable
+class LockStalled:
+    """This node holds the cluster lock, and its file system has stopped answering, or answers again."""
+
+    attempt: int
+    is_stalled: bool
+
+
+@immutable
 class Fenced:
     """A node is certainly switched off (`effects.Fence`). If `error` is set, that is not known.
 
@@ -628,6 +636,7 @@ Input = (
     | Paused
     | LockAnswered
     | LockLost
+    | LockStalled
     | Fenced
     | FenceChecked
     | DiskChanged

@@ -55,6 +55,7 @@ from ctdbpy.core.inputs import (
     LinkUp,
     LockAnswered,
     LockLost,
+    LockStalled,
     MessageArrived,
     NodeControlArrived,
     NodesRead,
@@ -230,11 +231,14 @@ class Node:
                 components.serve_lease.lease_held()
             case Paused(seconds):
                 components.serve_lease.paused(seconds)
+                components.cluster_lock.paused(seconds)
             case LockAnswered():
                 components.cluster_lock.answered(happened)
             case LockLost(_, reason):
                 components.serve_lease.lock_lost(reason)
                 components.cluster_lock.lost(happened)
+            case LockStalled():
+                components.cluster_lock.stalled(happened)
             case Fenced():
                 components.fencing.done(happened)
             case FenceChecked():
@@ -485,7 +489,8 @@ class Node:
             assert not (database.unhealthy and database.is_volatile), database
             assert not serves or database.generation == state.generation, database
         assert max(state.lmasters, default=0) < len(state.nodes), state.lmasters
-        assert not (state.is_leader and state.is_inactive)
+        if self._has_joined and not self._is_unsettled:
+            self.components.validate_membership()
         self.components.addresses.validate()
         assert not self.components.routing.inbox
         assert not self.components.runner.has_ready

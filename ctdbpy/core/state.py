@@ -16,9 +16,11 @@ from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage
 from ctdbpy.core.facts import Disk, Hearing, Lease, LockFacts, Membership, SiteFacts
 from ctdbpy.core.inputs import NodeAddress, PeerState, PublicAddress
 from ctdbpy.core.node_history import NodeHistory
+from ctdbpy.core.policies import policy_for
 from ctdbpy.core.ports import Records
 from ctdbpy.core.quorum import Agreement, Rule
 from ctdbpy.core.quorum import Quorum as Quorum
+from ctdbpy.core.roles import Leadership
 from ctdbpy.values import immutable
 from ctdbpy.wire.constants import (
     BROADCAST_ACTIVE,
@@ -51,6 +53,9 @@ _RECMASTER: Final = int(Capability.RECMASTER)
 
 #: States of a node with a living daemon.
 HEARD: Final = (PeerState.LIVE, PeerState.STILL)
+
+#: Flags of a node that has left the cluster although its daemon may run.
+LEAVING: Final = NodeFlag.STOPPED | NodeFlag.BANNED
 
 #: Stands for a pnn where no node is meant.
 NOBODY: Final = UNKNOWN_PNN
@@ -96,6 +101,7 @@ class NodeConfig:
     quorum: Quorum = Quorum.NONE
     agreement: Agreement | None = None
     leader_timeout_s: float = 5.0
+    lock_timeout_s: float = 120.0
     fences: bool = False
     watchdog_ms: int = 0
     watchdog_problem: str = ""
@@ -224,7 +230,7 @@ class State:
         self.recmode = RecoveryMode.ACTIVE
         self.generation = INVALID_GENERATION
         self.lmasters = tuple(node.pnn for node in config.nodes if not node.deleted)
-        self.leader = NOBODY
+        self.set_leadership(Leadership())
         self.capabilities = config.capabilities
         self.tunables = config.tunables
         self.log_level = config.log_level
@@ -262,8 +268,6 @@ class State:
         self.stumbled: set[int] = set()
         #: Nodes that have said that they shut down.
         self.leaving: set[int] = set()
-        #: `leader` is only a candidate: an election is under way, or it does not have the cluster lock yet.
-        self.is_electing = False
         #: By pnn, this node included: what a node says about itself. Nodes that run upstream's daemon, or the
         #: first release of this one, are missing.
         self.profiles: dict[int, Profile] = {}
@@ -303,8 +307,8 @@ class State:
 
     @property
     def is_led(self) -> bool:
-        """True if another node leads and no election is under way."""
-        return self.leader not in (NOBODY, self.config.pnn) and not self.is_electing
+        """True if another node leads."""
+        return self.leader not in (NOBODY, self.config.pnn)
 
     @property
     def is_recovering(self) -> bool:
@@ -318,7 +322,7 @@ class State:
         those leases first, if the node could be in the map (capability LMASTER). Only with the quorum
         `majority` do addresses depend on the leases of all members.
         """
-        return self.quorum is Quorum.MAJORITY and bool(int.__and__(self.capabilities, _LMASTER))
+        return self.policy.leases_from_majority and bool(int.__and__(self.capabilities, _LMASTER))
 
     @property
     def has_majority(self) -> bool:
@@ -326,20 +330,36 @@ class State:
         return self.agreement.is_met_by(self._connected)
 
     def can_lead(self) -> bool:
-        """True if this node is active, may lead, has the right cluster lock and is heard by enough nodes."""
-        if self.runstate is RunState.SHUTDOWN or self.lock.doubt or self.unfit:
-            return False
-        if self.quorum is Quorum.LOCK and self.wanted.quorum is not Quorum.LOCK and not self.cluster_lock:
-            # Its files name no lock, so it could lead beside the node that holds the lock.
-            return False
-        if self.own.is_remote or not self.agreement.may_lead(self.config.pnn):
-            return False
-        # With the lock as quorum, a node needs a lease only while another one leads. If no node leads, the
-        # next holder of the lock needs none: it waits until the leases of the others have ended.
-        needs_lease = self.agreement.needs_majority or (self.quorum is Quorum.LOCK and self.is_led)
-        if needs_lease and not self.lease.is_held:
-            return False
-        return not self.is_inactive and bool(int.__and__(self.capabilities, _RECMASTER))
+        """True if there is no `obstacle_to_leading`."""
+        return not self.obstacle_to_leading()
+
+    def obstacle_to_leading(self) -> str:
+        """Why this node must not lead, "" if it may."""
+        if self.runstate is RunState.SHUTDOWN:
+            return "it shuts down"
+        if self.is_inactive:
+            return "it is stopped or banned"
+        if not int.__and__(self.capabilities, _RECMASTER):
+            return "it does not have the leader capability"
+        is_cut_off = bool(self._main_others) and self.linked <= self.sites.remote
+        return (
+            self.lock.doubt
+            or self.unfit
+            or self.policy.obstacle_to_leading(self.lease, self.lock, self.hearing, is_cut_off=is_cut_off)
+        )
+
+    @property
+    def lock_is_unshown(self) -> bool:
+        """True if the lock decides among several nodes, and this one cannot show that its lock is theirs."""
+        return not self.lock.is_shown_shared and self.policy.lock_decides and bool(self._main_others)
+
+    def absent_rival(self) -> int | None:
+        """A node that this one cannot reach, and that may take the cluster lock. None if there is none."""
+        for node in self._main_others:
+            has_left = node.flags & LEAVING or self.hearing.peers.get(node.pnn) is PeerState.GONE
+            if not node.is_connected and not has_left:
+                return node.pnn
+        return None
 
     # -- all nodes ------------------------------------------------------------------------
 
@@ -401,6 +421,11 @@ class State:
         self._sort_nodes()
         self.records.set_nodes(tuple(int(each.flags) for each in self.nodes))
         return True
+
+    def set_leadership(self, leadership: Leadership) -> None:
+        """Take a new role. Only `leader.election` calls this."""
+        self.leadership = leadership
+        self.leader = leadership.leader
 
     def set_recmode(self, mode: RecoveryMode, reason: str) -> None:
         """Enter or leave recovery mode."""
@@ -565,6 +590,9 @@ class State:
         self.sites.main = main
         self.sites.remote = frozenset(node.pnn for node in self.nodes if node.is_remote)
         self.sites.members &= self.sites.remote
+        self.policy = policy_for(
+            self.agreement, self.pnn, has_lock=bool(self.cluster_lock), is_remote=self.own.is_remote
+        )
         self._sort_nodes()
 
     def _peer(self, node: NodeAddress) -> Peer:

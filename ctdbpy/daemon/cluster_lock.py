@@ -16,20 +16,17 @@ import asyncio
 import os
 import signal
 from collections.abc import Callable, Coroutine, Mapping
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 from ctdbpy.config.locks import own_disk
 from ctdbpy.core.effects import TakeLock
-from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome
+from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled
 from ctdbpy.daemon.helper_process import HelperProcess
 from ctdbpy.errors import HostError
 from ctdbpy.host.children import Child, Children, split_command
 from ctdbpy.host.lock_helper import LINE_BYTES_MAX
 
-#: If the lock's file system does not answer for this long, the lock counts as lost.
-HANG_S: Final = 10.0
 #: A daemon that has been stalled for StallLimit counts as dead. Its helper releases the lock this much later.
 STALL_MARGIN_S: Final = 0.5
 STALL_S_MIN: Final = 1.5
@@ -41,10 +38,8 @@ START_DELAY_S: Final = 1.0
 LEASE_S: Final = 10.0
 #: How long an attempt waits for an earlier file helper to end, because that may still hold the lock.
 ENDING_S: Final = 2.0
-#: The same for a program. It is below 10 s, after which the core gives up an attempt.
+#: The same for a program.
 PROGRAM_ENDING_S: Final = 8.0
-#: Time limit for finding out on which file system the lock file lies. After that the last result is used.
-MOUNT_S: Final = 0.1
 #: A process that hangs in the kernel cannot be killed. With this many of them, no more helpers are started.
 HANGING_MAX: Final = 4
 #: At most this many lines of one program's standard error are logged.
@@ -64,6 +59,8 @@ class _Helper:
     def __init__(self, child: Child) -> None:
         self.child = child
         self.wanted: TakeLock | None = None
+        #: The lock file's file system, if it is a local disk that no other host can see; else "".
+        self.disk = ""
         self.is_held = False
         self.is_ending = False
         #: The beginning of a line that has not arrived in full.
@@ -113,7 +110,10 @@ class _Program(_Helper):
 
 
 class ClusterLocks:
-    """Carries out TakeLock and DropLock. Calls `step` with the results as inputs."""
+    """Carries out TakeLock and DropLock. Calls `step` with the results as inputs.
+
+    hang_s: a held lock counts as lost if its file system does not answer for this long.
+    """
 
     def __init__(
         self,
@@ -123,7 +123,7 @@ class ClusterLocks:
         log: Callable[[str], None],
         spawn: Callable[[str, Coroutine[Any, Any, None]], object],
         *,
-        hang_s: float = HANG_S,
+        hang_s: float,
         stall_s: float = STALL_S_MIN,
         lease_s: float = LEASE_S,
     ) -> None:
@@ -134,8 +134,6 @@ class ClusterLocks:
         self._spawn = spawn
         self._limits = (hang_s, stall_s)
         self._lease_s = lease_s
-        #: The lock file's file system, if it is a local disk that no other host can see; else "".
-        self._disk = ""
         self._working: dict[int, _Helper] = {}
         self._ending: set[_Helper] = set()
         self._idle: _FileHelper | None = None
@@ -168,8 +166,9 @@ class ClusterLocks:
         """Begin to take or check the lock. `LockAnswered` follows, unless `drop` comes first."""
         if self._is_stopped:
             return
-        if any(helper.may_hold for helper in self._ending) and not wanted.only_look:
-            # An earlier helper of this node may still hold the lock: wait until it has ended.
+        if any(helper.may_hold for helper in self._ending) and (self._is_file or not wanted.only_look):
+            # An earlier helper of this node may still hold the lock: wait until it has ended. A check would
+            # take it for another node.
             self._waiting = wanted
             self._later("ending", ENDING_S if self._is_file else PROGRAM_ENDING_S, self._waited_enough)
             return
@@ -193,11 +192,10 @@ class ClusterLocks:
 
     async def _order(self, helper: _FileHelper, wanted: TakeLock) -> None:
         """Find out on which file system the lock file lies, then have the helper take or check the lock."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(MOUNT_S):
-                mount = await asyncio.to_thread(own_disk, self._lock)
-                self._disk = str(mount or "")
+        # The core ends an attempt that takes too long. A guess could take a local disk for a shared one.
+        mount = await asyncio.to_thread(own_disk, self._lock)
         if self._working.get(wanted.attempt) is helper:
+            helper.disk = str(mount or "")
             hang_s, stall_s = self._limits
             verb = "look" if wanted.only_look else f"take {hang_s:g} {stall_s:g}"
             helper.process.send(os.fsencode(f"{verb} {self._lock}\n"))
@@ -273,7 +271,10 @@ class ClusterLocks:
             if word == "lost":
                 self._ended(helper, text)
                 return
-            self._answered(helper, _OUTCOMES[word], text)
+            if word in _OUTCOMES:
+                self._answered(helper, _OUTCOMES[word], text)
+            elif helper.wanted is not None:
+                self._step(LockStalled(helper.wanted.attempt, is_stalled=word == "stalled"))
 
     def _read_output(self, helper: _Program) -> None:
         try:
@@ -334,7 +335,7 @@ class ClusterLocks:
         else:
             del self._working[wanted.attempt]
             self._put_back(helper)
-        self._step(LockAnswered(wanted.attempt, outcome, text, self._disk))
+        self._step(LockAnswered(wanted.attempt, outcome, text, helper.disk))
 
     def _put_back(self, helper: _Helper) -> None:
         """The attempt is over. Keep a file helper as the spare one; end any other process."""

@@ -333,6 +333,7 @@ class _Start:
             lambda happened: pump.step(happened),
             log.warning,
             tasks.spawn,
+            hang_s=configuration.settings.lock_timeout_s,
         )
         records.on_tunables.append(cluster_locks.set_limits)
         fencer = Fencer(children, realtime=configuration.settings.realtime_scheduling and not paths.test_mode)
@@ -514,6 +515,7 @@ class _Start:
             quorum=Quorum(configuration.quorum.value),
             agreement=agreement,
             leader_timeout_s=float(settings.leader_timeout_s),
+            lock_timeout_s=float(settings.lock_timeout_s),
             fences=bool(configuration.fences),
             databases=tuple(
                 FoundDatabase(name, health.reason(name) or "")

@@ -10,8 +10,9 @@ take HANG STALL PATH                        `0` the lock is held, `1` another pr
 look PATH                                   the same without taking it: `0` means that the lock is free
 ping                                        none; must keep coming while the lock is held
 
-While this process holds the lock, a second one uses the file once a second. This process releases the lock,
-sends `lost TEXT` and exits in these cases:
+While this process holds the lock, a second one uses the file once a second. If that has not worked for
+SLOW_S, this process sends `stalled`, and `answers` when it works again. This process releases the lock, sends
+`lost TEXT` and exits in these cases:
 - The file was removed or replaced.
 - The file system has not answered for HANG seconds.
 - The daemon has sent nothing for STALL seconds. A stalled daemon must not keep other nodes from leading.
@@ -34,6 +35,8 @@ from collections.abc import Iterator
 from typing import Final
 
 CHECK_INTERVAL_S: Final = 1.0
+#: No cluster file system takes the locks of a node away that has not answered for less than this.
+SLOW_S: Final = 10.0
 #: How often the holder checks these time limits.
 TICK_S: Final = 0.25
 #: A longer tick counts as this much, so that after a pause of the whole host nothing seems to be late.
@@ -157,6 +160,7 @@ def _watch(connection: socket.socket, words: int, path: str, hang_s: float, stal
     poll.register(words, select.POLLIN)
     silent_s = {connection.fileno(): 0.0, words: 0.0}
     before_s = time.monotonic()
+    is_stalled = False
     while True:
         ready = [number for number, _events in poll.poll(TICK_S * 1000)]
         now_s = time.monotonic()
@@ -175,6 +179,9 @@ def _watch(connection: socket.socket, words: int, path: str, hang_s: float, stal
                 return complaint
         if silent_s[words] > hang_s + CHECK_INTERVAL_S:
             return f"the file system of '{path}' has not answered for {hang_s:g} s"
+        if is_stalled is not (silent_s[words] > SLOW_S + CHECK_INTERVAL_S):
+            is_stalled = not is_stalled
+            _send(connection, "stalled" if is_stalled else "answers")
         if silent_s[connection.fileno()] > stall_s:
             return f"the daemon has been stalled for {stall_s:g} s"
 

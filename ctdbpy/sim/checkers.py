@@ -283,9 +283,7 @@ class OneLeader(Checker):
             state = node.node.state if node.is_up and not node.is_held else None
             if state is None or node.pnn == generation.leader or node.pnn not in generation.members:
                 continue
-            # A node does not lead yet while it takes part in an election or tries to get the cluster lock.
-            leads = state.is_leader and not state.is_electing
-            if leads and state.generation == generation.number:
+            if state.is_leader and state.generation == generation.number:
                 raise self.fail(
                     f"n{generation.leader} and n{node.pnn} both lead generation {generation.number}"
                 )

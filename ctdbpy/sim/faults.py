@@ -49,6 +49,8 @@ FAULTS: Final = (
     ("lock_lost", 3),
     ("lock_hangs", 1),
     ("lock_fails", 1),
+    ("lock_is_slow", 1),
+    ("lock_evicts", 2),
     ("crash_in_recovery", 4),
     ("crash_leader_in_recovery", 4),
     ("revive", 22),
@@ -72,6 +74,7 @@ RESIZING_FAULTS: Final = (("resize", 15), ("resize_in_trouble", 15))
 ODD_LOCK_FAULTS: Final = (
     ("unmount", 8),
     ("rename_lock", 5),
+    ("boot_unmounted", 5),
 )
 #: Only in runs with two sites.
 SITE_FAULTS: Final = (("cut_line", 6), ("reject_line", 4), ("return_to_election", 2), ("promote", 4))
@@ -133,8 +136,7 @@ class Faults:
             return
         self._world.say(f"fault: {name}")
         if name.startswith("lock_"):
-            if self._cluster.quorum is Quorum.LOCK or self._cluster.administrator is not None:
-                self._break_lock(name)
+            self._break_lock(name)
             return
         node = self._world.random.choice(self._cluster.nodes)
         if node.is_up and not node.is_paused:
@@ -459,6 +461,13 @@ class Faults:
     def _unmount(self, node: SimNode) -> None:
         self._cluster.lock.unmount(node)
 
+    def _boot_unmounted(self, node: SimNode) -> None:
+        """A node boots without its private link, and so without the cluster file system."""
+        self._restart(node)
+        if not node.is_up:
+            self._isolate(node)
+            self._cluster.lock.unmount(node)
+
     def _rename_lock(self, node: SimNode) -> None:
         """Restart a node with another name for the lock, because daemons read the name only when they start.
 
@@ -474,5 +483,9 @@ class Faults:
                 self._cluster.lock.lose()
             case "lock_hangs":
                 self._cluster.lock.hang()
+            case "lock_is_slow":
+                self._cluster.lock.slow_down()
+            case "lock_evicts":
+                self._cluster.lock.evict()
             case _:
                 self._cluster.lock.refuse()

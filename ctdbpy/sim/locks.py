@@ -2,9 +2,9 @@
 """The cluster lock of a simulated cluster. One node at a time can hold it.
 
 It is on storage that all nodes reach even if the network between them is cut. A helper process asks for it,
-which takes time. The storage can hang, refuse, or take the lock away from its holder. A node can also lock
-another file than the others: because of another name, or on its own disk while the cluster file system is not
-mounted there.
+which takes time. The storage can be slow, hang, refuse, or take the lock away from its holder, which may
+not learn of it. A node can also lock another file than the others: because of another name, or on its own
+disk while the cluster file system is not mounted there.
 """
 
 from __future__ import annotations
@@ -24,6 +24,12 @@ HELPER_S: Final = (0.002, 0.04)
 OTHER_NAME: Final = "another name"
 #: How long the cluster file system takes to free the lock of a machine without power.
 DEAD_HOLDER_S: Final = (0.1, 1.0)
+#: How long a slow storage takes for each answer.
+SLOW_S: Final = (0.2, 14.0)
+#: A holder that gets no answers is told so after the first time, and the storage evicts it after the second.
+#: Both are shorter than in production, as runs are, and keep their order.
+STALLED_S: Final = 0.5
+EVICTED_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +55,9 @@ class ClusterLock:
         self._untold: _Hold | None = None
         self._hangs = False
         self._refuses = False
+        self._is_slow = False
+        #: Nodes that get no answers from the storage.
+        self._cut_off: set[int] = set()
         self._hung: list[Callable[[], None]] = []
         #: Attempts that their nodes have given up: (pnn, life, attempt).
         self._dropped: set[tuple[int, int, int]] = set()
@@ -65,7 +74,8 @@ class ClusterLock:
     def take(self, node: SimNode, attempt: int, *, only_look: bool) -> None:
         """A node's helper tries to take the lock, or only checks whether it could."""
         hold = _Hold(node, node.life, attempt, only_look)
-        node.host_later(self._world.random.uniform(*HELPER_S), lambda: self._decide(hold))
+        seconds = self._world.random.uniform(*(SLOW_S if self._is_slow else HELPER_S))
+        node.host_later(seconds, lambda: self._decide(hold))
 
     def drop(self, node: SimNode, attempt: int) -> None:
         """A node releases the lock, or gives up an attempt to take it."""
@@ -80,9 +90,9 @@ class ClusterLock:
 
         This frees the lock, after a while if `silently`.
         """
-        if node.wanted_quorum is Quorum.LOCK:
-            # The lock is the quorum. If this node started alone with a wrong lock, it could not notice that.
-            self._others.pop(node.pnn, None)
+        if node.wanted_quorum is Quorum.LOCK and self._others.get(node.pnn) == OTHER_NAME:
+            # If this node started alone with another lock on shared storage, it could not notice that.
+            del self._others[node.pnn]
         self._other_holders = {
             name: hold for name, hold in self._other_holders.items() if hold.node is not node
         }
@@ -113,6 +123,29 @@ class ClusterLock:
         """The storage does not answer until `mend`."""
         self._world.say("the cluster lock hangs")
         self._hangs = True
+        self._stall()
+
+    def slow_down(self) -> None:
+        """Each answer takes seconds until `mend`."""
+        self._world.say("the cluster lock is slow")
+        self._is_slow = True
+
+    def evict(self) -> None:
+        """The holder gets no answers until `mend`, and the storage lets other nodes have the lock."""
+        hold = self._holder
+        if hold is None:
+            return
+        self._world.say(f"the cluster lock hangs for n{hold.node.pnn}")
+        self._cut_off.add(hold.node.pnn)
+        self._stall()
+
+        def free() -> None:
+            if self._holder is hold and hold.node.pnn in self._cut_off:
+                self._world.say(f"n{hold.node.pnn} loses the cluster lock, and does not know it")
+                self._holder, self._untold = None, hold
+                self._hung.append(lambda: self._say(hold, inputs.LockLost(hold.attempt, "it was evicted")))
+
+        self._world.later(EVICTED_S, free)
 
     def refuse(self) -> None:
         """Every attempt fails until `mend`."""
@@ -142,17 +175,33 @@ class ClusterLock:
 
     def mend(self) -> None:
         """The storage works again, and helpers that hung go on."""
-        self._hangs = self._refuses = False
+        self._hangs = self._refuses = self._is_slow = False
+        self._cut_off.clear()
         hung, self._hung = self._hung, []
         for act in hung:
             act()
 
     # -- in detail ------------------------------------------------------------------------------
 
+    def _stall(self) -> None:
+        """Tell the holder if it still gets no answers after STALLED_S, and when it gets them again."""
+        hold = self._holder
+
+        def tell() -> None:
+            if hold is not None and (self._hangs or hold.node.pnn in self._cut_off):
+                self._say(hold, inputs.LockStalled(hold.attempt, is_stalled=True))
+                self._hung.append(lambda: answers(hold))
+
+        def answers(hold: _Hold) -> None:
+            if self._holder is hold:
+                self._say(hold, inputs.LockStalled(hold.attempt, is_stalled=False))
+
+        self._world.later(STALLED_S, tell)
+
     def _decide(self, hold: _Hold) -> None:
         if (hold.node.pnn, hold.life, hold.attempt) in self._dropped:
             return
-        if self._hangs:
+        if self._hangs or hold.node.pnn in self._cut_off:
             self._hung.append(lambda: self._decide(hold))
             return
         if hold.node.life != hold.life or not hold.node.is_up:

@@ -39,9 +39,9 @@ CLIENTS_EVERY_S: Final = 0.5
 #: The lines of the trace that belong to the story: leaders, recoveries and their reasons, suspended nodes,
 #: each node's own flags, and all faults.
 _TOLD: Final = re.compile(
-    r"n\d+ (this node leads|recovery (begins|done|failed)|own flags|exits)"
+    r"n\d+ (this node leads|cluster lock .* is held elsewhere|recovery (begins|done|failed)|own flags|exits)"
     r"|n\d+ (suspended until|serves again)"
-    r"|n\d+ node \d+ is (banned|lost|fenced|spared|taken for fenced)|n\d+ cannot (lead|fence)"
+    r"|n\d+ node \d+ is (banned|lost|fenced|spared|taken for fenced)|n\d+ cannot fence"
     r"|^(?!n\d+ )"
     r"|n\d+ (boots|crashes|loses|pauses|goes on|stalls|has (a|n\d+) )"
     r"|n\d+ is (slow|stopped|continued|shut|told|switched)"

@@ -23,8 +23,7 @@ from ctdbpy.core.leader.agreeing import Agreeing
 from ctdbpy.core.leader.cluster_lock import ClusterLock
 from ctdbpy.core.leader.control_round import ControlRound
 from ctdbpy.core.leader.election import Election
-from ctdbpy.core.leader.leader_loop import LeaderLoop
-from ctdbpy.core.leader.one_lock import OneLock
+from ctdbpy.core.leader.lock_consistency import LockConsistency
 from ctdbpy.core.leader.rebuild import Rebuild
 from ctdbpy.core.leader.recovery import Recovery
 from ctdbpy.core.membership.farewell import Farewell
@@ -285,10 +284,7 @@ def a_watchdog_acts_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_lock_is_never_doubted(patch: pytest.MonkeyPatch) -> None:
-    async def leads(_self: LeaderLoop) -> bool:
-        return True
-
-    patch.setattr(LeaderLoop, "_leads_by_lock", leads)
+    patch.setattr(ClusterLock, "paused", lambda _self, _seconds: None)
 
 
 def each_node_goes_by_its_own_files(patch: pytest.MonkeyPatch) -> None:
@@ -353,19 +349,19 @@ def who_shuts_down_just_ends(patch: pytest.MonkeyPatch) -> None:
 
 
 def another_lock_is_as_good(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(OneLock, "_doubt", lambda _self, _evidence: None)
+    patch.setattr(LockConsistency, "_doubt", lambda _self, _verdict, _evidence: None)
 
 
 def a_leader_is_always_right(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(OneLock, "_is_outvoted", lambda _self, _leader: False)
+    patch.setattr(LockConsistency, "_is_outvoted", lambda _self: False)
 
 
 def any_disk_has_the_lock(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ClusterLock, "_note_disk", lambda _self, _answer: None)
+    patch.setattr(ClusterLock, "_note", lambda _self, _answer: None)
 
 
 def who_is_left_out_stays_out(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(OneLock, "_trust", lambda _self: None)
+    patch.setattr(LockConsistency, "_trust", lambda _self: None)
 
 
 def nobody_waits(patch: pytest.MonkeyPatch) -> None:

@@ -98,7 +98,7 @@ def _vnnmap(components: Components, _request: Request, _value: None) -> Reply:
 async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) -> Reply:
     """Take a new map, as soon as no node outside of it can have a lease from this node any more."""
     state = components.state
-    leader, generation = state.leader, state.generation
+    leadership, generation = state.leadership, state.generation
     while not (obstacle := _not_for_this_node(components, request)):
         wait_s = components.serve_lease.leave_out(members.named(state, request.pnn, wanted))
         if wait_s <= 0:
@@ -106,8 +106,8 @@ async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) 
         await components.runner.limit(components.serve_lease.sight_changes(), wait_s, None)
         if state.generation != generation and is_later(state.generation, wanted.generation):
             return refuse("a later recovery has brought its map")
-        if request.pnn == leader == state.pnn and not state.is_leader:
-            return refuse("this node leads no more")
+        if request.client is None and state.leadership != leadership:
+            return refuse("the leader's term has ended")
     if obstacle:
         return refuse(obstacle)
     if not wanted.map or any(state.peer(pnn) is None for pnn in wanted.map):

@@ -32,7 +32,7 @@ async def _stand_by(components: Components, request: Request, srvid: int) -> Rep
         return refuse(f"node {state.pnn} has other sites in its configuration than node {request.pnn}")
     if request.control.client_id:
         return refuse(_NOT_LEADER)
-    components.election.obey(request.pnn)
+    components.election.follow(request.pnn)
     state.recovery_wanted = ""
     state.membership.drop_map()
     state.set_recmode(RecoveryMode.ACTIVE, f"node {request.pnn} asks for it")

@@ -414,6 +414,8 @@ class Addresses:
         state = self._state
         if not state.config.moves_addresses:
             return
+        interfaces = self.table.interfaces.values()
+        state.hearing.reaches_clients = not interfaces or any(each.is_up for each in interfaces)
         if self.is_settled:
             self._unsettled_since_s = None
         elif self._unsettled_since_s is None:

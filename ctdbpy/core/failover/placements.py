@@ -66,7 +66,7 @@ class PlacementReasons:
         state = self._state
         others = state.linked
         self._told &= others
-        late = others - self._told if state.is_leader and not state.is_electing else set()
+        late = others - self._told if state.is_leader else set()
         if late:
             self._tell(late, self._known, is_news=False)
         self._told |= late

@@ -21,7 +21,7 @@ from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.routing import Routing
-from ctdbpy.core.state import Quorum, State
+from ctdbpy.core.state import State
 from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import I32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
@@ -245,7 +245,7 @@ class Takeovers:
     def _may_run(self) -> bool:
         """True if this node leads, runs are enabled, and the last recovery's map fits the active nodes."""
         state = self._state
-        if not state.is_leader or state.is_electing or state.is_recovering:
+        if not state.is_leader or state.is_recovering:
             return False
         if self._allowed_s is not None and state.now_s < self._allowed_s:
             return False
@@ -256,7 +256,7 @@ class Takeovers:
     def _wait_s(self) -> float:
         """Seconds until no unreachable node can have a lease from this node any more."""
         state = self._state
-        if state.quorum is Quorum.NONE:
+        if not state.policy.uses_leases:
             return 0.0
         waits = [
             state.hearing.link_broken_since_s.get(node.pnn, 0.0) + state.silence_s - state.now_s

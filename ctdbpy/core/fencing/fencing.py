@@ -23,7 +23,7 @@ from ctdbpy.core.fencing.third_nodes import ThirdNodes
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import Fenced, PeerState
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.state import Quorum, State
+from ctdbpy.core.state import State
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.fences import LeftOut
 
@@ -76,7 +76,7 @@ class Fencing:
         state = self._state
         # Without a quorum, both sides of a split cluster would fence each other. Such a configuration is
         # refused at the start, but a cluster of one node needs no quorum, and may have grown since.
-        if not (state.fences or state.config.watchdog_ms) or state.quorum is Quorum.NONE:
+        if not (state.fences or state.config.watchdog_ms) or not state.policy.uses_leases:
             return ()
         lost = tuple(sorted(pnn for pnn in serving if self._is_lost(pnn)))
         if not lost:
@@ -137,7 +137,7 @@ class Fencing:
         """Give up fencing that is no longer needed; wake `fence` when a node has changed."""
         if not (self._running or self._fenced or self._again or self._waited_for):
             return
-        is_out = self._state.is_led or not self._state.can_lead()
+        is_out = not self._state.is_leader
         if is_out:
             self._forget()
         for pnn in self._running.keys() - self._stopped:

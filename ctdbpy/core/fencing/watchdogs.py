@@ -15,7 +15,7 @@ from typing import Final
 
 from ctdbpy.core.requests import Reply
 from ctdbpy.core.routing import Routing
-from ctdbpy.core.state import Quorum, State
+from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.fences import UNKNOWN_WATCHDOG, Silence, Silences
@@ -50,7 +50,7 @@ class Watchdogs:
     async def off_in(self, lost: tuple[int, ...]) -> dict[int, float | None]:
         """How many seconds it takes until each of these nodes is certainly off. None: it has no watchdog."""
         state = self._state
-        if state.quorum is not Quorum.MAJORITY:
+        if not state.policy.leases_from_majority:
             # The leader needs no confirmations where the cluster lock decides.
             return {}
         if not state.config.watchdog_ms and not any(self._known_ms.get(pnn) for pnn in lost):

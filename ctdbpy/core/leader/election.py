@@ -1,528 +1,428 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Elections: claims, leader broadcasts, and the timeout after which a silent leader is replaced.
+"""Elections: the state machine that changes this node's role.
 
-The messages are upstream's. A leader broadcasts each second that it leads. If there is no leader, each node
-that may lead sends a claim. All nodes compare claims in the same way, so no votes are counted. The best claim
-wins when all linked nodes have sent theirs, or after ELECTION_S.
+The messages are upstream's. A leader announces itself each second. An announcement of no leader calls an
+election, in which each node sends a claim. All nodes rank claims in the same way. Our nodes add terms, which
+they send in their profiles.
 
-A better claim does not replace a live leader: the nodes that follow it tell the claimant about it. If there
-is a cluster lock, the winner has to take it before it leads.
+Each role has one timer, and only `_enter` changes the role.
 
-Source: docs/reference 7.11.
+Source: docs/membership.md; docs/reference 7.11.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.inputs import LockOutcome
 from ctdbpy.core.leader.cluster_lock import ClusterLock
 from ctdbpy.core.moments import earliest
-from ctdbpy.core.procedures import Promise
-from ctdbpy.core.routing import Routing
-from ctdbpy.core.state import DEAD, NOBODY, Quorum, State
+from ctdbpy.core.policies import NO_MAJORITY
+from ctdbpy.core.roles import ROLE_TRANSITIONS, Leadership, Role, Term
+from ctdbpy.core.state import NOBODY, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import BROADCAST_ALL, BROADCAST_CONNECTED, Capability, NodeFlag, RecoveryMode
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RecoveryMode
 from ctdbpy.wire.srvids import SRVID_ELECTION, SRVID_LEADER
 from ctdbpy.wire.structures import ElectionMessage, Timeval
 
 #: How long an election waits for missing claims. Upstream's nodes do not send a claim that would lose.
 ELECTION_S: Final = 0.25
-BROADCAST_INTERVAL_S: Final = 1.0
+ANNOUNCE_INTERVAL_S: Final = 1.0
 #: A node that starts listens for a leader this long before it calls an election.
 FIRST_WAIT_S: Final = 1.5
 #: A node that has just become able to lead, or is linked to all others, listens this long: a leader tells it
 #: at once.
 SHORT_WAIT_S: Final = 0.2
-#: How long a node accepts a leader that it has not heard itself. Another node has named that leader, or it
-#: has won the election.
-HEARSAY_S: Final = 1.0
-#: Waits between attempts to take the cluster lock. The last one repeats.
-LOCK_WAITS_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8)
-#: If the winner cannot take the cluster lock because its file system fails, others may try for this long.
-YIELD_S: Final = 2.0
-#: With a majority, the winner leads without the cluster lock if that is refused more often than this.
-LOCK_REFUSALS: Final = 2
-#: Priority time in the claim of a node that may not lead: later than any other.
+#: How long a node accepts a leader that it has not heard itself.
+UNHEARD_S: Final = 1.0
+#: How long a winner waits for a cluster lock that it can do without. The followers check the lock in the
+#: first recovery, and those that run ctdbd or an earlier release refuse its end while the lock is free.
+OPTIONAL_LOCK_S: Final = 0.1
+
+#: A claim has no field for "I cannot lead". Such a node sends a priority time that loses to any other.
 NEVER: Final = Timeval(0x7FFFFFFF, 0)
-#: Priority time of a node that only lacks a lease. It may get one soon, so the others wait for a new claim.
+#: The same for a node that only lacks its leases. The election waits for its next claim.
 NOT_NOW: Final = Timeval(0x7FFFFFFE, 0)
+
+_TAKES_LOCK: Final = (Role.ACQUIRING_LOCK, Role.LEADER)
+_KNOWS_NO_LEADER: Final = (Role.LEADERLESS, Role.ELECTING, Role.ACQUIRING_LOCK)
 
 
 class Election:
-    """This node's part in elections.
+    """This node's part in elections. It keeps `state.leadership`.
 
-    `state.leader` is the leader that this node knows. During an election, it is the node with the best claim.
+    send_profile: sends this node's profile to the nodes that lack it. They need the term in it before they
+    hear an announcement.
     """
 
-    def __init__(self, state: State, routing: Routing, lock: ClusterLock) -> None:
+    def __init__(self, state: State, lock: ClusterLock, send_profile: Callable[[], None]) -> None:
         self._state = state
-        self._routing = routing
         self._lock = lock
+        self._send_profile = send_profile
+        #: When the present role's timer runs out.
+        self.deadline_s: float | None = None
+        #: The priority time: the node that has been fit to lead for longest wins.
         self._since = Timeval(0, 0)
-        self._ends_s: float | None = None
-        self._silence_s: float | None = None
-        self._broadcast_s: float | None = None
-        #: Claims of the other nodes in this election by pnn, and the nodes that have received this node's.
+        #: By pnn, this node included: the claims of the election under way.
         self._claims: dict[int, ElectionMessage] = {}
-        self._shown: set[int] = set()
-        self._is_taking = False
-        self._take_again_s: float | None = None
-        self._refusals = 0
-        self._yields_until_s = 0.0
+        self._highest_term_number = 0
+        #: What `settle` saw last.
         self._could_lead = False
-        #: The node that named the present leader, if this node cannot reach that leader itself.
-        self._teller: int | None = None
-        #: The present leader had the best claim, but has not said yet that it leads. It may have given up.
-        self._is_presumed = False
-        self._said = ""
-
-    @property
-    def in_progress(self) -> bool:
-        """True while claims are compared, and while this node, as the winner, takes the cluster lock."""
-        return self._ends_s is not None or self._is_taking
+        self._lock_failed = False
+        #: Lines that were logged since this node last had a leader.
+        self._logged: set[str] = set()
 
     def begin(self) -> None:
-        """Listen for a leader. Without one, `wake` calls an election; a node without others leads at once."""
+        """Listen for a leader."""
         state = self._state
         self._since = state.timeval(state.now_s)
-        state.listen(SRVID_LEADER, self._leader_heard)
-        state.listen(SRVID_ELECTION, self._claim_heard)
-        self._silence_s = state.now_s + FIRST_WAIT_S
+        state.listen(SRVID_LEADER, self._announcement_arrived)
+        state.listen(SRVID_ELECTION, self._claim_arrived)
         self._could_lead = state.can_lead()
+        self._enter(Role.LEADERLESS, FIRST_WAIT_S)
 
-    # -- what other nodes say -------------------------------------------------------------------
+    # -- inputs ---------------------------------------------------------------------------------
 
-    def _leader_heard(self, source: int, data: bytes) -> None:
+    def _announcement_arrived(self, source: int, data: bytes) -> None:
+        state = self._state
         try:
             leader = U32.unpack(data)
         except ProtocolError as reason:
-            self._state.log(LogLevel.WARNING, f"ignored an invalid leader broadcast: {reason}")
+            state.log(LogLevel.WARNING, f"ignored an invalid leader broadcast: {reason}")
             return
-        state = self._state
-        if source in state.sites.remote:
+        if not self._is_voter(source):
             return
-        if state.own.is_remote:
-            if source in (leader, state.leader):
-                self.obey(source if source == leader else NOBODY)
+        if not state.policy.votes:
+            if source == leader:
+                self.follow(source)
+            elif source == state.leader:
+                self._enter(Role.LEADERLESS, state.config.leader_timeout_s)
         elif leader == NOBODY:
-            self._nobody_heard(source)
-        elif leader == state.pnn or state.peer(leader) is None:
+            if self._role in (Role.ELECTING, Role.ACQUIRING_LOCK):
+                # The caller has dropped any claim that came while it still had a leader.
+                self._send_claim([source])
+            else:
+                self._join_election(source)
+        elif leader == source:
+            self._leader_heard(leader)
+        elif self._is_voter(leader):
+            self._leader_named(source, leader)
+
+    def _leader_heard(self, leader: int) -> None:
+        """A node says that it leads. It replaces a live leader only if its term is later."""
+        state, former = self._state, self._state.leader
+        if leader == former or not self._has_live_leader or self._role is Role.AWAITING_WINNER:
+            self.follow(leader)
             return
-        elif source != leader:
-            self._hearsay(source, leader)
-        elif state.is_leader and not self.in_progress:
-            self.force(f"node {leader} says that it leads, too")
-        elif self._has_live_leader and leader != state.leader and not self._is_presumed:
-            # Two nodes say that they lead. Tell the new one about our leader, and ask our leader whether it
-            # still leads: it may have won here, but follow the new one itself.
-            self._tell_leader(leader)
-            state.send_message(state.leader, SRVID_LEADER, U32.pack(NOBODY))
+        ours, theirs = state.leadership.term, self._term_of(leader)
+        if ours is not None and theirs is not None:
+            if not theirs.is_later_than(ours):
+                self._name_leader(leader)
+                return
+            state.set_recmode(RecoveryMode.ACTIVE, f"node {leader} leads in a later term than node {former}")
+            self.follow(leader)
+            self._name_leader(BROADCAST_CONNECTED if former == state.pnn else former)
+        elif self._role is Role.LEADER:
+            # One of the two has no term, so only an election can decide.
+            self._call_election(f"node {leader} says that it leads, too")
         else:
-            if leader != state.leader or self.in_progress:
-                state.log(LogLevel.NOTICE, f"leader is node {leader}")
-            self._end_round()
-            self._follow(leader)
+            # Ask our leader whether it still leads: it may follow the other one by now.
+            self._name_leader(leader)
+            state.send_message(former, SRVID_LEADER, U32.pack(NOBODY))
 
-    def obey(self, leader: int) -> None:
-        """Follow this leader, or none. A remote node takes no part in elections."""
-        if leader not in (NOBODY, self._state.leader):
-            self._state.log(LogLevel.NOTICE, f"leader is node {leader}")
-        self._end_round()
-        self._follow(leader)
-
-    def _nobody_heard(self, source: int) -> None:
-        """A node reports that it knows no leader: it has resigned, or is looking for one."""
+    def _leader_named(self, source: int, leader: int) -> None:
+        """Node `source` names its leader. If that leader is linked to this node, it announces itself."""
         state = self._state
-        if source == state.pnn:
+        if leader in state.linked:
+            if source == state.leader:
+                self._enter(Role.AWAITING_WINNER, UNHEARD_S, leader)
             return
-        if source == state.leader and not self.in_progress:
-            state.log(LogLevel.NOTICE, f"leader {source} leads no more")
-            self._forget_leader()
-        elif self.in_progress:
+        ours, theirs = state.leadership.term, self._term_of(source)
+        is_outdated = ours is not None and theirs is not None and ours.is_later_than(theirs)
+        if self._has_live_leader and is_outdated and source != state.leader:
             return
-        elif self._has_live_leader:
-            self._tell_leader(source)
-            return
-        elif self._goes_by_hearsay(source):
-            return
-        self._follow(NOBODY)
-        self._begin_round()
+        text = f"cannot reach leader {leader}, which node {source} follows"
+        self._log_once(f"this node {text}")
+        if self._role is Role.LEADER:
+            self._announce_end(f"it {text}")
+        self._enter(Role.CUT_OFF, UNHEARD_S, leader, informant=source)
 
-    def _hearsay(self, source: int, leader: int) -> None:
-        """Node `source` names its leader. A leader that is linked to this node would announce itself."""
-        state = self._state
-        if state.nodes[leader].is_connected:
-            if source == state.leader and not self.in_progress:
-                state.log(LogLevel.NOTICE, f"leader is node {leader}, says node {source}")
-                self._follow(leader)
-            return
-        if state.is_leader and not self.in_progress:
-            self.resign(f"node {source} follows leader {leader}, which this node cannot reach")
-        self._say(f"this node cannot reach leader {leader}, which node {source} follows")
-        self._end_round()
-        self._follow(leader)
-        self._teller = source
-        self._silence_s = state.now_s + HEARSAY_S
-
-    def _claim_heard(self, _source: int, data: bytes) -> None:
+    def _claim_arrived(self, source: int, data: bytes) -> None:
         try:
-            theirs = ElectionMessage.unpack(data)
+            claim = ElectionMessage.unpack(data)
         except ProtocolError as reason:
             self._state.log(LogLevel.WARNING, f"ignored an invalid election message: {reason}")
             return
-        state = self._state
-        if theirs.pnn == state.pnn or state.peer(theirs.pnn) is None:
+        if not self._state.policy.votes or not self._is_voter(claim.pnn):
             return
-        if state.own.is_remote or theirs.pnn in state.sites.remote:
-            return
-        if not self.in_progress:
-            if self._has_live_leader and theirs.pnn != state.leader:
-                self._tell_leader(theirs.pnn)
-                return
-            if self._goes_by_hearsay(theirs.pnn):
-                return
-            self._begin_round()
-        self._claims[theirs.pnn] = theirs
-        if theirs.pnn not in self._shown:
-            self._shown.add(theirs.pnn)
-            state.send_message(theirs.pnn, SRVID_ELECTION, self._claim().pack())
-        self._judge()
+        if self._role not in (Role.ELECTING, Role.ACQUIRING_LOCK):
+            self._join_election(claim.pnn)
+        if self._role is Role.ELECTING:
+            self._claims[claim.pnn] = claim
 
     def link_up(self, pnn: int) -> None:
-        """Tell a newly linked node at once about the leader, or send it our claim."""
-        state = self._state
-        if state.is_leader and not self.in_progress:
-            self._tell_leader(pnn)
-        elif self.in_progress and pnn not in self._shown:
-            self._shown.add(pnn)
-            state.send_message(pnn, SRVID_ELECTION, self._claim().pack())
-        elif all(node.is_connected for node in state.main_others()):
-            self._listen_for(SHORT_WAIT_S)
+        """Tell a newly linked node at once that this node leads, or send it the claim."""
+        if self._role is Role.LEADER:
+            self._name_leader(pnn)
+        elif self._role in (Role.ELECTING, Role.ACQUIRING_LOCK):
+            self._send_claim([pnn])
+        elif all(node.is_connected for node in self._state.main_others()):
+            self._listen_briefly()
 
     def link_down(self, pnn: int) -> None:
-        """If the leader's link broke, look for another leader at once, not only after `leader timeout`."""
-        state = self._state
+        """If the leader's link broke, call an election at once, not only after `leader timeout`."""
         self._claims.pop(pnn, None)
-        if pnn == state.leader:
-            self._forget_leader()
-            if self.in_progress:
-                self._judge()
-            elif state.can_lead():
-                self.force(f"leader {pnn} cannot be reached any more")
-            elif not state.own.is_remote:
-                # The old leader's silence ended this node's lease. It usually gets one without that leader
-                # within moments, and can claim then.
-                self._begin_round()
-                state.send_message(BROADCAST_CONNECTED, SRVID_LEADER, U32.pack(NOBODY))
-        elif self.in_progress:
-            self._judge()
-
-    # -- what this node does --------------------------------------------------------------------
-
-    def force(self, reason: str) -> None:
-        """Call an election. Does nothing while one is under way."""
-        state = self._state
-        if self.in_progress or state.own.is_remote:
-            return
-        self._say(f"election: {reason}")
-        state.set_recmode(RecoveryMode.ACTIVE, "an election begins")
-        self._begin_round()
-        self._broadcast_s = None
-        self._silence_s = None
-        self._shown.update(node.pnn for node in state.main_others() if node.is_connected)
-        state.send_message(BROADCAST_CONNECTED, SRVID_LEADER, U32.pack(NOBODY))
-        state.send_message(BROADCAST_ALL, SRVID_ELECTION, self._claim().pack())
-        self._judge()
-
-    def settle(self) -> None:
-        """Resign, claim or lead, if the facts that decide on it have changed."""
-        state = self._state
-        can_lead = state.can_lead()
-        if can_lead and not self._could_lead:
-            self._listen_for(SHORT_WAIT_S)
-            if self._ends_s is not None:
-                # This node can claim now, and the others wait for that since its last claim said NOT_NOW.
-                self._shown.clear()
-                self._show_claim()
-                self._judge()
-        self._could_lead = can_lead
-        if not can_lead:
-            if state.is_inactive:
-                self._since = state.timeval(state.now_s)
-            self.resign(
-                state.lock.doubt or state.unfit or "it has no lease, is inactive, or is not allowed to lead"
-            )
-        elif not state.main_others():
-            if not self._leads and not self._is_taking:
-                state.leader = state.pnn
-                self._take_lead()
-        elif state.leader == NOBODY and not self.in_progress and self._silence_s is None:
-            self._silence_s = state.now_s + state.config.leader_timeout_s
-        state.is_electing = self.in_progress
-
-    @property
-    def deadline_s(self) -> float | None:
-        """When to broadcast, to end an election, to replace a silent leader, or to try for the lock again."""
-        return earliest(self._ends_s, self._silence_s, self._broadcast_s, self._take_again_s)
+        if pnn == self._state.leader:
+            self._call_election(f"leader {pnn} cannot be reached any more")
 
     def wake(self, now_s: float) -> None:
-        """Broadcast, end an election, replace a silent leader, or try for the lock again."""
-        if self._ends_s is not None and now_s >= self._ends_s:
-            self._end()
-        if self._take_again_s is not None and now_s >= self._take_again_s:
-            self._take_again_s = None
-            self._take_lead()
-        if self._silence_s is not None and now_s >= self._silence_s:
-            self._silence_s = None
-            if not self.in_progress and not self._state.is_leader:
-                self._forget_leader()
-                if self._state.can_lead():
-                    self.force("no leader was heard")
-        if self._broadcast_s is not None and now_s >= self._broadcast_s:
-            self._broadcast()
-
-    def retake_lock(self) -> Promise[None]:
-        """If this node leads without the cluster lock, try to take it: its holder may have died just now.
-
-        Done when the attempt has ended, or at once if none is needed. In each recovery the other nodes check
-        that the lock is held, and do not let the recovery end if it is free.
-        """
-        promise: Promise[None] = Promise()
-        if not self._leads or not self._lock.is_needed or self._lock.is_held:
-            promise.resolve(None)
-            return promise
-
-        def answered(outcome: LockOutcome, text: str) -> None:
-            self._lock_answered(outcome, text)
-            promise.resolve(None)
-
-        self._take_again_s = None
-        self._lock.take(answered)
-        return promise
-
-    def resign(self, reason: str) -> None:
-        """Stop leading. Say so, and send a claim that loses to all others, so that they start an election."""
+        """The present role's timer has run out."""
         state = self._state
-        if self._is_taking or self._lock.is_trying or self._lock.is_held:
-            self._stop_taking(reason)
-        if not state.is_leader:
-            return
-        state.log(LogLevel.NOTICE, f"this node leads no more: {reason}")
-        state.note("leader", state.pnn, f"leads no more: {reason}")
-        self._forget_leader()
-        self._end_round()
-        self._broadcast_s = None
-        self._silence_s = state.now_s + state.config.leader_timeout_s if state.main_others() else None
-        self._send_worst_claim()
+        match self._role:
+            case Role.ELECTING:
+                self._end_election()
+            case Role.ACQUIRING_LOCK:
+                self.deadline_s = None
+            case Role.LEADER:
+                self._announce()
+            case Role.AWAITING_WINNER if state.policy.needs_lock and state.can_lead():
+                # The winner's file system may hang. The lock decides between the two, as with ctdbd.
+                self._enter(Role.ACQUIRING_LOCK, None)
+            case Role.LEADERLESS | Role.AWAITING_WINNER | Role.FOLLOWER | Role.CUT_OFF:
+                self._enter(Role.LEADERLESS, state.config.leader_timeout_s)
+                if state.can_lead():
+                    self._call_election("no leader was heard")
 
-    # -- an election ----------------------------------------------------------------------------
-
-    def _begin_round(self) -> None:
-        self._teller = None
-        self._claims.clear()
-        self._shown.clear()
-        self._ends_s = self._state.now_s + ELECTION_S
-
-    def _end_round(self) -> None:
-        self._ends_s = None
-        self._claims.clear()
-        if self._is_taking:
-            self._stop_taking("another node leads")
-
-    def _judge(self) -> None:
-        """Find the best claim so far. If it is this node's, and all claims are known, end the election."""
+    def settle(self) -> None:
+        """Make the transitions that follow from changed facts."""
         state = self._state
-        if self._ends_s is None:
-            return
-        claims = [each for each in self._claims.values() if is_eligible(each)]
-        if self._may_claim:
-            claims.append(self._claim())
-        leader = best(claims).pnn if claims else NOBODY
-        state.leader = leader
-        self._broadcast_s = None
-        self._silence_s = None
-        if leader != state.pnn:
-            return
-        self._show_claim()
-        others = {node.pnn for node in state.main_others() if node.is_connected}
-        if others <= {pnn for pnn, claim in self._claims.items() if claim.priority_time != NOT_NOW}:
-            self._end()
+        obstacle = state.obstacle_to_leading()
+        lock_fails_now, self._lock_failed = state.lock.fails and not self._lock_failed, state.lock.fails
+        if state.is_inactive or lock_fails_now:
+            # Any node that has been fit for longer wins the next election.
+            self._since = state.timeval(state.now_s)
+        if not obstacle and not self._could_lead:
+            self._listen_briefly()
+        self._could_lead = not obstacle
 
-    def _show_claim(self) -> None:
-        """Send this node's claim to every linked node that has not received it."""
-        state = self._state
-        for node in state.main_others():
-            if node.is_connected and node.pnn not in self._shown:
-                self._shown.add(node.pnn)
-                state.send_message(node.pnn, SRVID_ELECTION, self._claim().pack())
+        if self._role is Role.LEADER and state.policy.needs_lock and not self._lock.is_held:
+            self.step_down(obstacle or f"the cluster lock is lost: {self._lock.why_not_held}")
+        elif self._role in _TAKES_LOCK and obstacle:
+            self.step_down(obstacle)
+        elif self._role is Role.ACQUIRING_LOCK and lock_fails_now and state.linked:
+            self.step_down("it cannot take the cluster lock")
+        elif self._role is Role.LEADERLESS and not obstacle and not state.main_others():
+            self._begin_election()
 
-    def _end(self) -> None:
-        state = self._state
-        self._ends_s = None
-        if state.is_leader:
-            self._take_lead()
-        elif state.leader == NOBODY and self._may_claim:
-            self.force("no node claimed to lead")
-        else:
-            self._follow(state.leader)
-            self._is_presumed = True
-            if not self._lock.is_needed:
-                # Without a cluster lock nothing delays the winner, so its broadcast has to come soon.
-                self._silence_s = state.now_s + HEARSAY_S
-
-    def _take_lead(self) -> None:
-        """Lead. If there is a cluster lock, take it first."""
-        if not self._lock.is_needed or self._lock.is_held:
-            self._win()
-            return
-        self._is_taking = not self._leads
-        self._lock.take(self._lock_answered)
-
-    def _lock_answered(self, outcome: LockOutcome, text: str) -> None:
-        state = self._state
-        if not self._is_taking and not self._leads:
-            return
-        if outcome is LockOutcome.HELD:
-            self._is_taking = False
-            self._refusals = 0
-            self._win()
-            return
-        wait_s = LOCK_WAITS_S[min(self._refusals, len(LOCK_WAITS_S) - 1)]
-        self._refusals += 1
-        self._take_again_s = state.now_s + wait_s
-        if self._leads:
-            return
-        if outcome is not LockOutcome.CONTENDED and any(node.is_connected for node in state.main_others()):
-            self._say(f"cannot lead without the cluster lock: {text or outcome.value}")
-            self._yield()
-        elif (
-            state.quorum is not Quorum.MAJORITY or len(state.main_others()) < 2 or not state.agreement.number
-        ):
-            # Nodes that have never agreed on a quorum cannot know whether the lock holder uses the same one.
-            self._say(f"cannot lead without the cluster lock: {text or outcome.value}")
-        elif self._refusals > LOCK_REFUSALS:
-            # The majority is on this side, so the node that holds the lock is paused or cut off.
-            self._say(
-                "leads without the cluster lock, which is held elsewhere: the majority is on this side; "
-                "this node keeps trying to take it"
+        if self._role is Role.ELECTING:
+            if self._claims[state.pnn].priority_time != self._priority_time():
+                self._send_claim()
+            answered = {pnn for pnn, claim in self._claims.items() if claim.priority_time != NOT_NOW}
+            if self._winner() == state.pnn and answered.issuperset(self._linked_voters()):
+                self._end_election()
+        if self._role is Role.ACQUIRING_LOCK:
+            may_do_without = not state.policy.needs_lock and (
+                self.deadline_s is None or not state.cluster_lock
             )
-            self._is_taking = False
-            self._win()
+            if self._lock.is_held or may_do_without:
+                self._lead()
 
-    def _yield(self) -> None:
-        """Let another node win the election: it may be able to take the lock."""
+    # -- transitions ----------------------------------------------------------------------------
+
+    def follow(self, leader: int) -> None:
+        """Follow a node that has shown that it leads."""
         state = self._state
-        self._yields_until_s = state.now_s + YIELD_S
-        self._end_round()
-        self._follow(NOBODY)
-        self._silence_s = self._yields_until_s
-        self._send_worst_claim()
+        if self._role is Role.LEADER:
+            self._log_end(f"node {leader} leads")
+        if (self._role, state.leader) != (Role.FOLLOWER, leader):
+            state.log(LogLevel.NOTICE, f"leader is node {leader}")
+        term = self._term_of(leader)
+        self._enter(
+            Role.FOLLOWER, state.config.leader_timeout_s, leader, term if _is_of(term, leader) else None
+        )
 
-    def _stop_taking(self, reason: str) -> None:
-        self._is_taking = False
-        self._take_again_s = None
-        self._refusals = 0
-        self._lock.drop(reason)
+    def step_down(self, reason: str) -> None:
+        """Stop leading, or trying to, and call an election. Does nothing in other roles."""
+        if self._role in _TAKES_LOCK:
+            self._announce_end(reason)
+            self._begin_election()
 
-    def _win(self) -> None:
+    def _call_election(self, reason: str) -> None:
         state = self._state
-        self._ends_s = None
-        self._silence_s = None
-        is_new = not self._leads
-        state.leader = state.pnn
-        self._broadcast()
-        if is_new:
-            self._said = ""
-            state.log(LogLevel.NOTICE, "this node leads")
-            state.note("leader", state.pnn, "leads")
-            state.want_recovery(f"node {state.pnn} has become the leader")
+        if state.policy.votes:
+            self._log_once(f"election: {reason}")
+            state.set_recmode(RecoveryMode.ACTIVE, "an election begins")
+            self._announce_end(reason)
+        self._begin_election()
 
-    # -- in detail ------------------------------------------------------------------------------
+    def _join_election(self, caller: int) -> None:
+        """Another node has called an election. A node with a live leader names that leader instead."""
+        state = self._state
+        informant = state.leadership.informant
+        if caller == state.leader:
+            state.log(LogLevel.NOTICE, f"leader {caller} leads no more")
+        elif self._has_live_leader:
+            self._name_leader(caller)
+            return
+        elif informant != caller and informant in state.linked:
+            # For all that this node knows, its informant still has a live leader.
+            return
+        self._begin_election()
+
+    def _begin_election(self) -> None:
+        if not self._state.policy.votes:
+            self._enter(Role.LEADERLESS, self._state.config.leader_timeout_s)
+            return
+        self._enter(Role.ELECTING, ELECTION_S)
+        self._send_claim()
+
+    def _end_election(self) -> None:
+        state, winner = self._state, self._winner()
+        # A node with a live leader sends no claim. So a node cannot depose a leader that a majority follows.
+        # Nodes without a profile may run ctdbd, which keeps a losing claim to itself.
+        voters = self._claims.keys() | (state.linked - state.profiles.keys())
+        if winner not in (NOBODY, state.pnn):
+            self._enter(Role.AWAITING_WINNER, UNHEARD_S, winner)
+        elif winner == state.pnn and state.can_lead() and state.policy.is_elected_by(voters):
+            self._enter(Role.ACQUIRING_LOCK, OPTIONAL_LOCK_S)
+        else:
+            self._enter(Role.LEADERLESS, SHORT_WAIT_S if state.can_lead() else state.config.leader_timeout_s)
+
+    def _lead(self) -> None:
+        state = self._state
+        known = filter(None, map(self._term_of, state.linked))
+        number = 1 + max(self._highest_term_number, *(term.number for term in known), 0)
+        term = Term(number, self._since.sec * 1_000_000 + self._since.usec, state.pnn)
+        self._enter(Role.LEADER, None, state.pnn, term)
+        self._announce()
+        state.log(LogLevel.NOTICE, f"this node leads, in term {number}")
+        if state.cluster_lock and not self._lock.is_held:
+            text = (
+                "leads without the cluster lock, because a majority decides; it keeps trying to take the lock"
+            )
+            state.log(LogLevel.NOTICE, f"this node {text}")
+        state.note("leader", state.pnn, "leads")
+        state.want_recovery(f"node {state.pnn} has become the leader")
+
+    def _enter(
+        self,
+        role: Role,
+        timeout_s: float | None,
+        leader: int = NOBODY,
+        term: Term | None = None,
+        informant: int | None = None,
+    ) -> None:
+        """Change the role, and start its timer."""
+        state = self._state
+        assert role in ROLE_TRANSITIONS[self._role], f"{self._role} cannot become {role}"
+        if role in (Role.LEADER, Role.FOLLOWER):
+            self._logged.clear()
+            self._highest_term_number = max(self._highest_term_number, term.number if term else 0)
+        else:
+            term = state.leadership.term
+        if leader != state.leader:
+            # Nodes that the last leader left out may take part under the next one.
+            state.membership.exclude((), state.now_s)
+        state.set_leadership(Leadership(role, leader, term, informant))
+        self.deadline_s = None if timeout_s is None else state.now_s + timeout_s
+        self._claims.clear()
+        if role not in _TAKES_LOCK:
+            self._lock.release("this node does not lead")
+        elif state.cluster_lock:
+            self._lock.acquire()
+
+    def validate(self) -> None:
+        """Assert the relations between the role and all other facts."""
+        state, leadership = self._state, self._state.leadership
+        role = leadership.role
+        assert (state.leader == NOBODY) is (role in _KNOWS_NO_LEADER), leadership
+        assert state.is_leader is (role is Role.LEADER), leadership
+        assert (leadership.informant is not None) is (role is Role.CUT_OFF), leadership
+        assert (state.pnn in self._claims) is (role is Role.ELECTING), leadership
+        assert self.deadline_s is not None or role is Role.ACQUIRING_LOCK, leadership
+        assert self._lock.is_wanted is (role in _TAKES_LOCK and bool(state.cluster_lock)), leadership
+        assert role not in _TAKES_LOCK or state.can_lead(), state.obstacle_to_leading()
+        if role is Role.LEADER:
+            assert self._lock.is_held or not state.policy.needs_lock
+            assert _is_of(leadership.term, state.pnn), leadership
+
+    # -- messages -------------------------------------------------------------------------------
+
+    def _announce(self) -> None:
+        self._name_leader(BROADCAST_CONNECTED)
+        self.deadline_s = self._state.now_s + ANNOUNCE_INTERVAL_S
+
+    def _announce_end(self, reason: str) -> None:
+        """Tell all nodes that this one knows no leader. That calls an election."""
+        if self._role is Role.LEADER:
+            self._log_end(reason)
+        self._state.send_message(BROADCAST_CONNECTED, SRVID_LEADER, U32.pack(NOBODY))
+
+    def _name_leader(self, destination: int) -> None:
+        state = self._state
+        # A suspended node names no leader: it may be the only one that still follows that leader.
+        if state.is_leader or not state.lease.suspended:
+            self._send_profile()
+            state.send_message(destination, SRVID_LEADER, U32.pack(state.leader))
+
+    def _send_claim(self, destinations: Iterable[int] | None = None) -> None:
+        """Send this node's claim: to these nodes as it was, or a new one to all."""
+        state = self._state
+        claim = self._claims.get(state.pnn)
+        if claim is None or destinations is None:
+            since, flags = self._priority_time(), int(state.own.flags)
+            claim = ElectionMessage(len(state.connected()), since, state.pnn, flags)
+        if self._role is Role.ELECTING:
+            self._claims[state.pnn] = claim
+        for pnn in self._linked_voters() if destinations is None else destinations:
+            state.send_message(pnn, SRVID_ELECTION, claim.pack())
+
+    # -- facts ----------------------------------------------------------------------------------
 
     @property
-    def _leads(self) -> bool:
-        return self._state.is_leader and self._broadcast_s is not None
+    def _role(self) -> Role:
+        return self._state.leadership.role
 
     @property
     def _has_live_leader(self) -> bool:
-        state = self._state
-        if state.leader == NOBODY or self.in_progress:
-            return False
-        if state.is_leader:
-            return True
-        return state.nodes[state.leader].is_connected and state.hearing.peers.get(state.leader) not in DEAD
+        """True if this node leads, or has a link to its leader or to the winner that it awaits."""
+        return self._state.is_leader or self._state.leader in self._state.linked
 
-    def _follow(self, leader: int) -> None:
-        state = self._state
-        if leader not in (NOBODY, state.pnn):
-            # If this node led until this election, it may still hold the lock, which the new leader needs.
-            self._lock.drop(f"node {leader} leads")
-        state.leader = leader
-        self._is_presumed = False
-        self._teller = None
-        self._broadcast_s = None
-        self._silence_s = state.now_s + state.config.leader_timeout_s
+    def _listen_briefly(self) -> None:
+        """If no leader is known, call an election soon."""
+        if self._role is Role.LEADERLESS:
+            self.deadline_s = earliest(self.deadline_s, self._state.now_s + SHORT_WAIT_S)
 
-    def _goes_by_hearsay(self, source: int) -> bool:
-        """True if this node should ignore an election that node `source` calls.
+    def _is_voter(self, pnn: int) -> bool:
+        """True for the other nodes of the main site."""
+        return any(node.pnn == pnn for node in self._state.main_others())
 
-        That is so while this node cannot reach its leader, and knows it only through another node: `_teller`.
-        """
-        state = self._state
-        if self._teller is None or state.leader == NOBODY or state.nodes[state.leader].is_connected:
-            return False
-        return source != self._teller and state.nodes[self._teller].is_connected
+    def _linked_voters(self) -> list[int]:
+        return [node.pnn for node in self._state.main_others() if node.is_connected]
 
-    def _forget_leader(self) -> None:
-        self._state.leader = NOBODY
-        self._teller = None
-        # Nodes that the old leader left out may take part under the next one.
-        self._state.membership.exclude((), self._state.now_s)
+    def _term_of(self, pnn: int) -> Term | None:
+        """The term of the last leader that this node was, or followed."""
+        profile = self._state.profiles.get(pnn)
+        return Term.parse(profile.get("term")) if profile is not None else None
 
-    def _listen_for(self, seconds: float) -> None:
-        """If no leader is known, call an election after this time at the latest."""
-        if self._silence_s is not None and self._state.leader == NOBODY:
-            self._silence_s = min(self._silence_s, self._state.now_s + seconds)
+    def _priority_time(self) -> Timeval:
+        obstacle = self._state.obstacle_to_leading()
+        return self._since if not obstacle else NOT_NOW if obstacle == NO_MAJORITY else NEVER
 
-    def _tell_leader(self, pnn: int) -> None:
-        state = self._state
-        if state.is_leader or not state.lease.suspended:
-            # A suspended node names no leader: it may be the only one that still follows that leader.
-            state.send_message(pnn, SRVID_LEADER, U32.pack(state.leader))
+    def _winner(self) -> int:
+        """The node with the best claim so far, NOBODY if no node may lead."""
+        claims = [claim for claim in self._claims.values() if is_eligible(claim)]
+        return best(claims).pnn if claims else NOBODY
 
-    def _broadcast(self) -> None:
-        state = self._state
-        state.send_message(BROADCAST_CONNECTED, SRVID_LEADER, U32.pack(state.pnn))
-        self._broadcast_s = state.now_s + BROADCAST_INTERVAL_S
+    def _log_end(self, reason: str) -> None:
+        self._state.log(LogLevel.NOTICE, f"this node leads no more: {reason}")
+        self._state.note("leader", self._state.pnn, f"leads no more: {reason}")
 
-    def _send_worst_claim(self) -> None:
-        """Say that there is no leader, and that this node will not lead. The other nodes then send claims."""
-        state = self._state
-        claim = ElectionMessage(0, NEVER, state.pnn, int(state.own.flags))
-        state.send_message(BROADCAST_CONNECTED, SRVID_LEADER, U32.pack(NOBODY))
-        state.send_message(BROADCAST_ALL, SRVID_ELECTION, claim.pack())
-
-    @property
-    def _may_claim(self) -> bool:
-        return self._state.can_lead() and self._state.now_s >= self._yields_until_s
-
-    def _claim(self) -> ElectionMessage:
-        state = self._state
-        is_fit = not (state.is_inactive or state.lock.doubt or state.unfit)
-        may_soon = is_fit and bool(state.capabilities & Capability.RECMASTER)
-        if self._may_claim:
-            since = self._since
-        else:
-            since = NOT_NOW if may_soon and not state.lease.is_held else NEVER
-        return ElectionMessage(len(state.connected()), since, state.pnn, int(state.own.flags))
-
-    def _say(self, text: str) -> None:
-        """Log a text, unless it is the same as last time."""
-        if text != self._said:
-            self._said = text
+    def _log_once(self, text: str) -> None:
+        if text not in self._logged:
+            self._logged.add(text)
             self._state.log(LogLevel.NOTICE, text)
 
 
@@ -534,3 +434,7 @@ def is_eligible(claim: ElectionMessage) -> bool:
 def best(claims: list[ElectionMessage]) -> ElectionMessage:
     """The winner among eligible claims: the earliest priority time, and among equal ones the highest pnn."""
     return min(claims, key=lambda claim: (claim.priority_time, -claim.pnn))
+
+
+def _is_of(term: Term | None, leader: int) -> bool:
+    return term is not None and term.leader == leader

@@ -106,7 +106,7 @@ class Fitness:
         if not state.is_leader:
             self._failures = 0
             self._end_trouble()
-        if not state.unfit or (state.leader != NOBODY and not state.is_electing):
+        if not state.unfit or state.leader != NOBODY:
             self._vacant_s = None
         elif self._vacant_s is None:
             self._vacant_s = state.now_s + VACANT_S

@@ -13,18 +13,29 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.leader.agreeing import Agreeing
-from ctdbpy.core.leader.cluster_lock import ClusterLock
 from ctdbpy.core.leader.control_round import Failed
-from ctdbpy.core.leader.election import Election
 from ctdbpy.core.leader.generations import latest
-from ctdbpy.core.leader.reachability import LOOK_AGAIN_S, Reachability, wait_for_links
+from ctdbpy.core.leader.reachability import Reachability, wait_for_links
 from ctdbpy.core.leader.recovery import Recovery
-from ctdbpy.core.leader.supervisor import NodeView, lmasters_of, reason_to_recover
+from ctdbpy.core.leader.supervisor import (
+    Action,
+    ClusterView,
+    FenceNodes,
+    HoldBack,
+    Idle,
+    NodeView,
+    ReclaimRecords,
+    Recover,
+    StopRemoteNodes,
+    Wait,
+    next_action,
+)
 from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.requests import Reply
+from ctdbpy.core.roles import Term
 from ctdbpy.core.routing import Routing
-from ctdbpy.core.state import NOBODY, Peer, Quorum, State
+from ctdbpy.core.state import NOBODY, Peer, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability, NodeFlag, RecoveryMode
@@ -32,8 +43,6 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RECOVERY_WANTED
 from ctdbpy.wire.structures import NodeFlagChange, NodeMap, VnnMap
 
-#: Before a recovery, a leader without the cluster lock tries to take it, and waits this long for the answer.
-LOCK_WAIT_S: Final = 0.1
 #: A request to disable recoveries waits this long for the one under way. Upstream's tools want an answer
 #: within 10 s.
 END_WAIT_S: Final = 5.0
@@ -45,29 +54,27 @@ _ASKED = (Control.GET_NODEMAP, Control.GET_RECMODE, Control.GETVNNMAP, Control.G
 
 
 class LeaderLoop:
-    """Looks at all nodes and starts recoveries, while this node leads and there is no election."""
+    """Looks at all nodes and starts recoveries, while this node leads."""
 
     def __init__(
         self,
         state: State,
         runner: Runner,
         routing: Routing,
-        election: Election,
         recovery: Recovery,
         returns: Returns,
         reachability: Reachability,
         fencing: Fencing,
-        cluster_lock: ClusterLock,
         agreeing: Agreeing,
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
-        self._election = election
         self._recovery = recovery
         self._remote = recovery.remote
         self._returns = returns
         self._looking: Procedure[None] | None = None
+        self._term: Term | None = None
         self._seen: object = None
         self._disabled_until_s: float | None = None
         self._due_s: float | None = None
@@ -78,7 +85,6 @@ class LeaderLoop:
         self._told: tuple[int, str, int] = (NOBODY, "", INVALID_GENERATION)
         self._reachability = reachability
         self._fencing = fencing
-        self._lock = cluster_lock
         self._agreeing = agreeing
 
     # -- disabling recoveries ---------------------------------------------------------------------
@@ -106,19 +112,15 @@ class LeaderLoop:
     def settle(self) -> None:
         """Look again if a fact that this node knows has changed. Stop if this node no longer leads."""
         state = self._state
-        leads = state.is_leader and not self._election.in_progress and state.can_lead()
-        self._remote.settle(leads=leads)
-        if not leads:
-            self._due_s = None
-            self._seen = None
-            self._reachability.forget()
-            self._agreeing.forget()
+        term = state.leadership.term if state.is_leader else None
+        if term != self._term:
+            # Nothing carries over into a new term, even if this node has won it within one step.
+            self._term = term
+            self._stop()
+        if term is None:
             self._tell_leader()
-            if self._looking is not None:
-                self._looking.cancel()
-                self._looking = None
-                self._recovery_over()
             return
+        self._remote.settle(leads=True)
         facts = (
             state.recmode,
             state.recovery_wanted,
@@ -127,6 +129,7 @@ class LeaderLoop:
             state.capabilities,
             state.generation,
             state.runstate,
+            state.lock_is_unshown,
             self._remote.reason,
         )
         if facts != self._seen:
@@ -134,6 +137,16 @@ class LeaderLoop:
             self._due_s = state.now_s
         if self._due_s is not None and self._due_s <= state.now_s:
             self._look()
+
+    def _stop(self) -> None:
+        self._due_s = self._seen = None
+        self._remote.settle(leads=False)
+        self._reachability.forget()
+        self._agreeing.forget()
+        if self._looking is not None:
+            self._looking.cancel()
+            self._looking = None
+            self._recovery_over()
 
     def _tell_leader(self) -> None:
         """Tell the leader if this node wants a recovery, so that it need not wait for its next look."""
@@ -172,77 +185,75 @@ class LeaderLoop:
     async def _work(self) -> None:
         state = self._state
         members, remote = self._members(), self._remote.reason
-        again_s = state.now_s + max(state.tunables.recover_interval, 1)
-        if state.is_recovering:
-            await self._runner.limit(self._election.retake_lock(), LOCK_WAIT_S, None)
-        views = await self._views()
-        if views is not None and (waits := self._returns.due([view.pnn for view in views if view.is_active])):
-            # Ban nodes that have to wait before a recovery begins: it would interrupt all others for them.
-            await self._returns.hold(waits)
-            again_s = state.now_s
-        elif views is not None:
-            reason = reason_to_recover(
-                state.pnn,
-                views,
-                state.recovery_wanted,
-                may_compare=self.may_compare,
-                members=state.membership.taken_in,
-            )
-            reason = reason or self._remote.reason
-            if not reason and self.may_compare:
-                reason = self._agreeing.reason()
-            wait_s = max(self._reachability.look(views), wait_for_links(state) if reason else 0.0)
-            if {view.pnn for view in views if view.is_active} != set(state.main_active()):
-                # A node came or went after the nodes were asked. The map and the members have to come from
-                # one look, so look again.
-                again_s = state.now_s
-            elif wait_s > 0:
-                again_s = state.now_s + wait_s
-            elif reason and await self._remote.stop(reason):
-                again_s = state.now_s
-            elif reason and (wait_s := self._remote.wait_s()) > 0:
-                again_s = state.now_s + wait_s
-            elif reason and (lost := self._fencing.lost(self._serving(views))):
-                await self._fence(lost)
-                again_s = state.now_s
-            elif reason and self._remote.can_reclaim(reason):
-                await self._remote.reclaim()
-                again_s = state.now_s
-            elif not (state.has_majority or state.membership.trusted_generations):
-                # Too few nodes have told it which ones serve. Its map would look like the newest, and the
-                # next leader would forget a lost node that is still to be fenced.
-                again_s = state.now_s + LOOK_AGAIN_S
-            elif reason:
-                self._recovering = True
-                self._end = Promise()
-                state.membership.begin_recovery(self._serving(views))
-                seen = tuple(view.generation for view in views if view.is_active)
-                is_done = await self._recovery.run(reason, lmasters_of(views, state.pnn), seen)
-                self._recovery_over()
-                again_s = state.now_s
-                if is_done or not self._returns.due(state.main_active()):
-                    again_s += max(state.tunables.recover_interval, 1)
+        again_s = state.now_s + self._interval_s
+        if (nodes := await self._views()) is not None:
+            again_s = await self._carry_out(next_action(self._cluster_view(nodes)), nodes) + state.now_s
         self._looking = None
-        # If the members changed during this look, look again at once. Otherwise wait for the next interval.
+        # If the members changed during this look, look again at once.
         is_same = self._members() == members and self._remote.reason in ("", remote)
         self._due_s = max(again_s, state.now_s) if is_same else state.now_s
 
+    def _cluster_view(self, nodes: tuple[NodeView, ...]) -> ClusterView:
+        state = self._state
+        held_back = self._returns.due([node.pnn for node in nodes if node.is_active])
+        return ClusterView(
+            leader=state.pnn,
+            nodes=nodes,
+            active=frozenset(state.main_active()),
+            members=frozenset(state.membership.taken_in),
+            held_back=tuple(held_back.items()),
+            may_compare=self.may_compare,
+            wanted=state.recovery_wanted,
+            remote_reason=self._remote.reason,
+            agreement_reason=self._agreeing.reason() if self.may_compare else "",
+            mesh_wait_s=0.0 if held_back else self._reachability.look(nodes),
+            relink_wait_s=wait_for_links(state),
+            remotes_are_stopped=self._remote.are_stopped,
+            remote_lease_s=self._remote.wait_s(),
+            reclaim_reason=self._remote.reclaim_reason(),
+            unfenced=self._fencing.lost(self._serving(nodes)),
+            # Only a recovery shows whether ctdbd, which sends no profile, finds the lock held.
+            lock_is_unshown=state.lock_is_unshown and state.profiles.keys() >= set(state.main_active()),
+            knows_members=state.has_majority or bool(state.membership.trusted_generations),
+        )
+
+    async def _carry_out(self, action: Action, nodes: tuple[NodeView, ...]) -> float:
+        """Returns after how many seconds to look again."""
+        match action:
+            case Idle():
+                return self._interval_s
+            case Wait(seconds):
+                return seconds
+            case HoldBack(waits):
+                await self._returns.hold(dict(waits))
+            case StopRemoteNodes(reason):
+                await self._remote.stop(reason)
+            case FenceNodes(pnns):
+                await self._fence(pnns)
+            case ReclaimRecords():
+                await self._remote.reclaim()
+            case Recover(reason, lmasters):
+                self._recovering, self._end = True, Promise()
+                self._state.membership.begin_recovery(self._serving(nodes))
+                seen = tuple(node.generation for node in nodes if node.is_active)
+                is_done = await self._recovery.run(reason, lmasters, seen)
+                self._recovery_over()
+                if is_done or not self._returns.due(self._state.main_active()):
+                    return self._interval_s
+        return 0.0
+
     async def _fence(self, lost: tuple[int, ...]) -> None:
-        """Have lost nodes fenced, but only if this node certainly still leads."""
         await self._fencing.let_give_up(lost)
-        if self._state.quorum is Quorum.LOCK and not await self._leads_by_lock():
-            return
+        if self._state.policy.lock_decides:
+            # This leader has no lease that ends while its host is paused. If it learns of a pause meanwhile,
+            # it steps down, which cancels this procedure.
+            await self._runner.sleep(NOTICE_S)
         if lost := self._fencing.lost(lost):
             await self._fencing.fence(lost)
 
-    async def _leads_by_lock(self) -> bool:
-        """Whether this node certainly still holds the lock, where the lock is the quorum.
-
-        There a leader has no lease that ends while its host is paused, and another node may have taken the
-        lock meanwhile.
-        """
-        await self._runner.sleep(NOTICE_S)
-        return self._lock.held_since_s > self._state.lease.last_pause_s or await self._lock.renew()
+    @property
+    def _interval_s(self) -> float:
+        return max(self._state.tunables.recover_interval, 1)
 
     def _recovery_over(self) -> None:
         self._recovering = False

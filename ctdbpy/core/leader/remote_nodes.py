@@ -136,28 +136,29 @@ class RemoteNodes:
 
     # -- around a recovery --------------------------------------------------------------------------
 
-    async def stop(self, reason: str) -> bool:
-        """Stop the connected nodes that may serve, and fetch their records. False if there were none."""
-        if not self._nodes:
-            return False
+    @property
+    def are_stopped(self) -> bool:
+        """True if `stop` has nothing to do."""
+        is_quiet = bool(self.reason) and not any(node.procedure for node in self._nodes.values())
+        return not self._nodes or (is_quiet and not self._stoppable())
+
+    async def stop(self, reason: str) -> None:
+        """Stop the connected nodes that may serve, and fetch their records."""
         self.reason = self.reason or reason
         for node in self._nodes.values():
             self._cancel_procedure(node)
-        due = [
-            pnn for pnn in self._unstopped() if pnn in self._state.linked and not self._nodes[pnn].is_given_up
-        ]
-        await self._runner.gather("stop remote nodes", [self._stop(pnn, self._nodes[pnn]) for pnn in due])
-        return bool(due)
+        stops = [self._stop(pnn, self._nodes[pnn]) for pnn in self._stoppable()]
+        await self._runner.gather("stop remote nodes", stops)
 
     def wait_s(self) -> float:
         """Seconds until the leases have ended of all remote nodes that the leader could not stop."""
         return max(map(self._state.remote_lease_s, self._unstopped()), default=0.0)
 
-    def can_reclaim(self, reason: str) -> bool:
-        """True if the only reason for a recovery is that all remote members are lost."""
+    def reclaim_reason(self) -> str:
+        """If all remote members are lost, and `reclaim` can do without a recovery: `reason`. Otherwise ""."""
         state = self._state
         is_serving = not state.is_recovering and state.generation == self._generation
-        return is_serving and reason == self._reclaim_reason and not self.fetched()
+        return self._reclaim_reason if is_serving and not self.fetched() else ""
 
     async def reclaim(self) -> None:
         """Have the main site take back the records of the remote members. Their leases must have ended."""
@@ -205,6 +206,10 @@ class RemoteNodes:
 
     def _unstopped(self) -> list[int]:
         return [pnn for pnn, node in self._nodes.items() if node.may_hold and node.fetched is None]
+
+    def _stoppable(self) -> list[int]:
+        linked = self._state.linked
+        return [pnn for pnn in self._unstopped() if pnn in linked and not self._nodes[pnn].is_given_up]
 
     async def _stop(self, pnn: int, node: _Remote) -> None:
         state, asking = self._state, self._asking()

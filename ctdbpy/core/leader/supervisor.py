@@ -1,15 +1,22 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Decides whether the cluster has to be recovered, from what the leader knows of all connected nodes.
+"""What the leader does next: a pure function from its view of the cluster to one action.
 
-Source: docs/reference 7.9, steps 15 to 22.
+`leader_loop` collects the view and carries out the action.
+
+Source: docs/membership.md; docs/reference 7.9, steps 15 to 22.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import dataclass
+from typing import Final
 
 from ctdbpy.values import immutable
 from ctdbpy.wire.constants import Capability, NodeFlag, RecoveryMode
+
+#: How soon the leader looks again if it waits for something that no event announces.
+POLL_S: Final = 0.1
 
 
 @immutable
@@ -30,6 +37,119 @@ class NodeView:
     @property
     def is_active(self) -> bool:
         return not self.flags & NodeFlag.INACTIVE
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """All that the leader's next action depends on."""
+
+    leader: int
+    #: The connected nodes of the main site, the leader included.
+    nodes: tuple[NodeView, ...]
+    #: Which of them are active now. That may have changed since they were asked.
+    active: frozenset[int]
+    #: The nodes that came through the last recovery.
+    members: frozenset[int] = frozenset()
+    #: Nodes that return too often, and for how many seconds each has to stay out.
+    held_back: tuple[tuple[int, int], ...] = ()
+    #: False while an administrator has disabled recoveries.
+    may_compare: bool = True
+    #: Why the leader itself, the remote nodes and the quorum agreement need a recovery; "" if they do not.
+    wanted: str = ""
+    remote_reason: str = ""
+    agreement_reason: str = ""
+    #: How long to wait for missing links: between other nodes, and from the leader to nodes that it hears.
+    mesh_wait_s: float = 0.0
+    relink_wait_s: float = 0.0
+    #: The remote nodes that the leader reaches are stopped; and how long the leases of the others may last.
+    remotes_are_stopped: bool = True
+    remote_lease_s: float = 0.0
+    #: The reason for which the records of lost remote nodes can be taken back without a recovery.
+    reclaim_reason: str = ""
+    #: Lost nodes that may still serve, and have to be fenced.
+    unfenced: tuple[int, ...] = ()
+    #: The leader cannot show that its cluster lock is the shared one.
+    lock_is_unshown: bool = False
+    #: The leader has served without a break, or has heard from a majority which nodes may serve.
+    knows_members: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Idle:
+    """Nothing is to be done until the next regular look."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Look again after this time."""
+
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class HoldBack:
+    """Ban these nodes for so many seconds each."""
+
+    waits: tuple[tuple[int, int], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class StopRemoteNodes:
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class FenceNodes:
+    pnns: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ReclaimRecords:
+    """Take back the records of lost remote nodes, without a recovery."""
+
+
+@dataclass(frozen=True, slots=True)
+class Recover:
+    reason: str
+    lmasters: tuple[int, ...]
+
+
+Action = Idle | Wait | HoldBack | StopRemoteNodes | FenceNodes | ReclaimRecords | Recover
+
+
+def next_action(view: ClusterView) -> Action:
+    """The leader's next action. Each rule applies only if none above it does."""
+    if view.held_back:
+        # First, because a recovery would interrupt all other nodes for these.
+        return HoldBack(view.held_back)
+    if {node.pnn for node in view.nodes if node.is_active} != view.active:
+        # The map and the members have to come from one look.
+        return Wait(0.0)
+    reason = (
+        reason_to_recover(
+            view.leader, view.nodes, view.wanted, may_compare=view.may_compare, members=view.members
+        )
+        or view.remote_reason
+        or view.agreement_reason
+    )
+    if (wait_s := max(view.mesh_wait_s, view.relink_wait_s if reason else 0.0)) > 0:
+        return Wait(wait_s)
+    if not reason:
+        return Idle()
+    if view.lock_is_unshown:
+        return Wait(POLL_S)
+    if not view.remotes_are_stopped:
+        return StopRemoteNodes(reason)
+    if view.remote_lease_s > 0:
+        return Wait(view.remote_lease_s)
+    if view.unfenced:
+        return FenceNodes(view.unfenced)
+    if reason == view.reclaim_reason:
+        return ReclaimRecords()
+    if not view.knows_members:
+        # Its map would look like the newest, and the next leader would forget a node that is to be fenced.
+        return Wait(POLL_S)
+    return Recover(reason, lmasters_of(view.nodes, view.leader))
 
 
 def lmasters_of(views: tuple[NodeView, ...], leader: int) -> tuple[int, ...]:

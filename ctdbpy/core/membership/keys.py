@@ -117,7 +117,7 @@ class Keys:
     def _next(self) -> tuple[str, ...]:
         """The keys for the next step of a rotation; () at its end, and while a node lacks the last step."""
         state = self._state
-        if not state.is_leader or state.is_electing:
+        if not state.is_leader:
             return ()
         following = next_ids(state.keys)
         if following == state.keys:

@@ -31,6 +31,7 @@ def own_profile(state: State) -> Profile:
     """What this node tells about itself. See `wire.profiles` for how to add a field."""
     generation, shut_out = state.sites.shut_out
     rare = {
+        "term": state.leadership.term.text if state.leadership.term else "",
         "lmaster": "" if state.capabilities & Capability.LMASTER else "no",
         "shut_out": " ".join(map(str, (generation, *sorted(shut_out)))) if shut_out else "",
     }
@@ -80,7 +81,7 @@ class NodeProfiles:
         state = self._state
         # This runs after each step, so compare the facts first: making a profile takes longer.
         facts = (
-            *(state.agreement, state.wanted, state.agreement_waits, state.is_leader),
+            *(state.agreement, state.wanted, state.agreement_waits, state.is_leader, state.leadership.term),
             *(state.lock.view, state.lock.doubt, state.lock.disk, state.failing, state.unfit),
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
         )

@@ -19,7 +19,7 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.node_history import FLAGS, SAYS_SO, SUSPENDED, TROUBLE
 from ctdbpy.core.requests import Request
-from ctdbpy.core.state import Client, Quorum, State
+from ctdbpy.core.state import Client, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.values import immutable
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
@@ -255,7 +255,7 @@ def _why_suspended(state: State) -> str:
         if any(node.is_connected for node in state.main_others()):
             return state.lease.suspended
         return f"site '{state.own.site}' is cut off from the main site '{state.sites.main}'"
-    if not state.lease.suspended or state.quorum is not Quorum.MAJORITY:
+    if not state.lease.suspended or not state.policy.leases_from_majority:
         return state.lease.suspended
     total, up = len(state.main_others()) + 1, sum(node.is_connected for node in state.main_others()) + 1
     needed = total // 2 + 1

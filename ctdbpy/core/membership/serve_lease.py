@@ -5,7 +5,7 @@ To serve, a node needs a leader that it can reach, and confirmations ("leases") 
 it. If it loses either, it suspends itself at once: it freezes every database and keeps the records. Only a
 recovery by a leader with a quorum ends the suspension.
 
-Source: docs/decisions/005.
+Source: docs/membership.md; docs/decisions/005.
 """
 
 from __future__ import annotations
@@ -16,8 +16,9 @@ from ctdbpy.core.effects import Exit, LogLevel, UpdateGuard
 from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.state import NOBODY, Database, Freeze, Peer, Quorum, State
-from ctdbpy.wire.constants import NodeFlag, RunState
+from ctdbpy.core.roles import SERVICE_TRANSITIONS, Service
+from ctdbpy.core.state import LEAVING, NOBODY, Database, Freeze, Peer, State
+from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
 #: A suspended node ends its daemon if databases are not frozen after this time. Freezing needs all record
@@ -31,11 +32,10 @@ EXIT_NOT_STILL: Final = 75
 #: Reason until the guard says which nodes do not confirm. The log line waits `_WORDS_WITHIN_S` for it.
 _NO_LEASE: Final = "no lease: too few nodes have confirmed in time that they hear this one"
 _WORDS_WITHIN_S: Final = 0.05
-_LEAVING: Final = NodeFlag.STOPPED | NodeFlag.BANNED
 
 
 class ServeLease:
-    """This node's right to serve. `stopped` is true from a suspension until freezing begins."""
+    """This node's right to serve. It keeps `state.lease`."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -57,7 +57,7 @@ class ServeLease:
         """Suspend: others may go on without this node. `text` is "" if the guard has not said yet why."""
         state = self._state
         state.lease.is_held = False
-        if state.quorum is Quorum.NONE:
+        if not state.policy.uses_leases:
             return
         if text and state.own.is_remote:
             text = "no leader of the main site has renewed it in time"
@@ -97,26 +97,28 @@ class ServeLease:
             return
         # Other nodes may now recover without this one. A node that still starts may have copies, too.
         state.membership.distrust()
-        if state.runstate < RunState.STARTUP and not state.own.is_remote:
-            if not state.is_recovering:
-                # The first recovery has just ended. Without another one, the engine executes no call.
-                state.want_recovery(reason)
+        if state.lease.service is Service.STARTING and not state.own.is_remote:
             return
         if not self._serves_nothing():
             # Needed again if a recovery thawed databases and then failed.
             state.lease.suspensions += 1
             self._frozen_by_s = state.now_s + FROZEN_WITHIN_S
-        if state.lease.suspended:
+        if state.lease.service is Service.SUSPENDED:
             if any(each.freeze in (Freeze.THAWED, Freeze.THAWING) for each in state.databases.values()):
                 # A recovery has thawed databases and is about to end. Ask for another one, or this node would
                 # serve without a lease.
                 state.want_recovery(reason)
             return
-        state.lease.suspended = reason
+        self._enter(Service.SUSPENDED, reason)
         self._say_by_s = state.now_s + _WORDS_WITHIN_S
         if reason != _NO_LEASE:
             self._say_why()
         state.want_recovery(reason)
+
+    def _enter(self, service: Service, reason: str = "") -> None:
+        lease = self._state.lease
+        assert service in SERVICE_TRANSITIONS[lease.service], f"{lease.service} cannot become {service}"
+        lease.service, lease.suspended = service, reason
 
     def _say_why(self) -> None:
         if self._say_by_s is not None and self._state.lease.suspended:
@@ -128,13 +130,13 @@ class ServeLease:
 
     def leader_unreachable(self, pnn: int, reason: str) -> None:
         """The link to a node broke. If it was the leader, suspend: it will recover without this node."""
-        if pnn == self._state.leader and self._state.quorum is not Quorum.NONE:
+        if pnn == self._state.leader and self._state.policy.uses_leases:
             self.suspend(f"leader {pnn} cannot be reached: {reason}")
 
     def obstacle(self) -> str:
         """Why this node must not serve now, "" if it may."""
         state = self._state
-        if state.quorum is Quorum.NONE:
+        if not state.policy.uses_leases:
             return ""
         if not state.lease.is_held:
             return "too few nodes confirm that they hear this one"
@@ -147,11 +149,13 @@ class ServeLease:
     async def lasting_obstacle(self, runner: Runner) -> str:
         """Wait up to `PATIENCE_S` for a lease. Returns why this node still may not serve, or "".
 
-        A node that has just returned gets its leases within that time.
+        A node that has just returned gets its leases within that time. The wait ends with the leader, because
+        the next one's recovery would have to wait for it.
         """
-        until_s = self._state.now_s + PATIENCE_S + self._state.sites.extra_s.get(self._state.leader, 0.0)
-        while (obstacle := self.obstacle()) and self._state.now_s < until_s:
-            await runner.limit(self.sight_changes(), until_s - self._state.now_s, None)
+        state, leader = self._state, self._state.leader
+        until_s = state.now_s + PATIENCE_S + state.sites.extra_s.get(leader, 0.0)
+        while (obstacle := self.obstacle()) and state.now_s < until_s and leader in (state.leader, NOBODY):
+            await runner.limit(self.sight_changes(), until_s - state.now_s, None)
         return obstacle
 
     def recovered(self) -> None:
@@ -160,7 +164,7 @@ class ServeLease:
         self._say_why()
         if state.lease.suspended:
             state.log(LogLevel.NOTICE, f"serves again after it was suspended: {state.lease.suspended}")
-        state.lease.suspended = ""
+        self._enter(Service.MEMBER)
         state.lease.presumed_dead = ""
         participants = state.membership.participants
         state.membership.end_map(state.generation, participants | {*state.active(), *state.lmasters})
@@ -170,28 +174,30 @@ class ServeLease:
     def settle(self) -> None:
         """Send changed facts to the guard, and note since when no node has led."""
         state = self._state
-        leads = state.leader != NOBODY and not state.is_electing
-        if leads or state.quorum is Quorum.NONE or state.lease.suspended:
+        if state.leader != NOBODY or not state.policy.uses_leases or state.lease.suspended:
             self._leaderless_s = None
         elif self._leaderless_s is None:
             self._leaderless_s = state.now_s + state.silence_s
-            self._leader_lost()
+            if state.policy.lock_decides and (rival := state.absent_rival()) is not None:
+                # That node has not heard this one for some time, so it would not wait for its lease to end.
+                self.suspend(f"no node leads, and node {rival}, which cannot be reached, may lead next")
         is_still = self._serves_nothing()
         far = self._far() if state.sites.extra_s else ()
         # The core calls this after each step. Comparing facts is quicker than making the guard's order.
         # `facts` must hold every input of that order. Otherwise the guard misses a change.
         facts = (
-            *(state.leader, state.is_electing, state.agreement, state.generation, state.capabilities),
+            *(state.leader, state.lock.is_stalled, state.policy, state.generation, state.capabilities),
             *(state.linked, state.is_inactive, state.sites.remote, is_still, far),
             *state.membership.excluded_since_s,
         )
         if facts == self._facts:
             return
         self._facts = facts
+        self.seen()
         leased = self._leased()
         told = UpdateGuard(
-            needed=self._needed(leads, leased),
-            leader=state.leader if state.quorum is not Quorum.NONE and state.is_led else NOBODY,
+            needed=self._needed(leased),
+            leader=state.leader if state.policy.uses_leases and state.is_led else NOBODY,
             linked=leased,
             still=is_still,
             generation=state.generation,
@@ -208,35 +214,14 @@ class ServeLease:
         sites = self._state.sites
         return tuple((pnn, round(1000 * each), pnn in sites.leased) for pnn, each in sites.extra_s.items())
 
-    def _needed(self, leads: bool, leased: tuple[int, ...]) -> int:
+    def _needed(self, leased: tuple[int, ...]) -> int:
         """How many other nodes have to confirm that they hear this one."""
-        state = self._state
-        if state.own.is_remote:
-            # Only its leader gives a remote node a lease. Without a leader, 1 is never reached.
-            return 0 if leads else 1
-        if state.sites.remote:
-            leased = tuple(pnn for pnn in leased if pnn not in state.sites.remote)
-        needed = state.agreement.others_needed(state.pnn, leased)
-        if state.quorum is Quorum.LOCK and not leads:
-            # The next holder of the lock will go on without the nodes that it does not hear. It may be any
-            # node, so every connected one has to confirm.
-            needed = max(needed, len(state.linked - state.sites.remote))
-        return needed
-
-    def _leader_lost(self) -> None:
-        """If the cluster lock is the quorum, suspend when a node is unreachable: it may take the lock next.
-
-        That node has not heard this one for some time already, so it would not wait for this node's lease to
-        end.
-        """
-        state = self._state
-        if state.quorum is not Quorum.LOCK or state.own.is_remote:
-            return
-        for node in state.main_others():
-            has_left = node.flags & _LEAVING or state.hearing.peers.get(node.pnn) is PeerState.GONE
-            if not node.is_connected and not has_left:
-                self.suspend(f"no node leads, and node {node.pnn}, which cannot be reached, may lead next")
-                return
+        state, remote = self._state, self._state.sites.remote
+        return state.policy.confirmations_needed(
+            [pnn for pnn in leased if pnn not in remote],
+            len(state.linked - remote),
+            has_leader=state.leader != NOBODY and not state.lock.is_stalled,
+        )
 
     def _leased(self) -> tuple[int, ...]:
         """Nodes to which the guard confirms that it hears them: connected ones that the map does not omit."""
@@ -261,9 +246,9 @@ class ServeLease:
         for them to freeze their databases.
         """
         state = self._state
-        if state.quorum is Quorum.NONE or state.own.is_remote:
+        if not state.policy.uses_leases or state.own.is_remote:
             return 0.0
-        leaving = [node.pnn for node in state.main_others() if node.is_connected and node.flags & _LEAVING]
+        leaving = [node.pnn for node in state.main_others() if node.is_connected and node.flags & LEAVING]
         self._leaving_s = {
             pnn: self._leaving_s.get(pnn, state.now_s)
             for pnn in leaving
@@ -273,7 +258,7 @@ class ServeLease:
             node
             for node in state.main_others()
             # The leader takes part even if it is in no map and announces no members, as ctdbd.
-            if node.pnn not in members and node.pnn != state.leader and not node.flags & _LEAVING
+            if node.pnn not in members and node.pnn != state.leader and not node.flags & LEAVING
         ]
         state.membership.exclude({node.pnn for node in out if node.is_connected}, state.now_s)
         left_s = [self._lease_left_s(node) for node in out]
@@ -281,13 +266,13 @@ class ServeLease:
         return max(left_s, default=0.0)
 
     def sight_changes(self) -> Promise[None]:
-        """A promise that is done when the guard next reports a change of some node."""
+        """A promise that is done when the leader changes, or the guard reports a change of some node."""
         if self._change.done:
             self._change = Promise()
         return self._change
 
     def seen(self) -> None:
-        """The guard has reported a change."""
+        """End the waits for `sight_changes`."""
         self._change.resolve(None)
 
     def _lease_left_s(self, node: Peer) -> float:
@@ -327,8 +312,24 @@ class ServeLease:
 
     def lock_lost(self, reason: str) -> None:
         """Suspend if the cluster lock is the quorum: its next holder does not wait for this node."""
-        if self._state.quorum is Quorum.LOCK:
+        if self._state.policy.lock_decides:
             self.suspend(f"the cluster lock is lost: {reason}")
+
+    def validate(self) -> None:
+        """Assert that this node serves only as a member, with its leases and a leader."""
+        state, lease = self._state, self._state.lease
+        assert bool(lease.suspended) is (lease.service is Service.SUSPENDED), lease
+        if lease.service is not Service.MEMBER:
+            assert not state.membership.trusted_generations, lease
+        if state.is_recovering:
+            return
+        assert lease.service is Service.MEMBER, lease
+        assert not state.is_inactive
+        assert state.generation in state.membership.trusted_generations
+        assert state.membership.taken_in <= state.membership.may_serve | state.sites.remote
+        if state.policy.uses_leases:
+            assert lease.is_held
+            assert state.leader != NOBODY or self._leaderless_s is not None
 
     @property
     def deadline_s(self) -> float | None:

@@ -267,8 +267,9 @@ class Harness:
         state.capabilities &= ~Capability.RECMASTER
         state.runstate = RunState.RUNNING
         state.set_map(FIRST_GENERATION, lmasters)
-        state.membership.taken_in = set(lmasters)
+        state.membership.begin_map(FIRST_GENERATION, set(lmasters))
         state.set_recmode(RecoveryMode.NORMAL, "a test")
+        self.node.components.serve_lease.recovered()
         self.give(TimeElapsed())
         self.effects.clear()
         return state

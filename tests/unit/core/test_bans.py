@@ -189,15 +189,17 @@ def by_daemon(harness: Harness, source: int, seconds: int, client_id: int = 0) -
 
 
 def test_two_nodes_that_both_consider_themselves_leader_do_not_ban_each_other() -> None:
-    cluster = running()
+    cluster = running(2)
     first, second = cluster.nodes[0], cluster.nodes[1]
-    first.node.state.leader, second.node.state.leader = 0, 1
+    cluster.cut(0, 1)
+    assert (first.node.state.leader, second.node.state.leader) == (0, 1)
     by_daemon(first, 1, 300)
     by_daemon(second, 0, 300)
     assert not first.node.state.is_inactive
     assert not second.node.state.is_inactive
+    cluster.link(0, 1)
     cluster.advance(5)
-    assert settled(cluster) == [NodeFlag(0)] * 3
+    assert settled(cluster) == [NodeFlag(0)] * 2
     leader(cluster)
 
 

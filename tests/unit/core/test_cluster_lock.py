@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from ctdbpy.core.effects import DropLock, Effect, Log, LogLevel, TakeLock
 from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, NodeAddress
-from ctdbpy.core.leader.cluster_lock import CHECK_TIMEOUT_S, CHECK_WAIT_S, LOCK_TIMEOUT_S, ClusterLock
+from ctdbpy.core.leader.cluster_lock import CHECK_TIMEOUT_S, CHECK_WAIT_S, SLOW_S, ClusterLock
 from ctdbpy.core.state import NOBODY, NodeConfig, State
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.tunables import Tunables
@@ -16,6 +16,8 @@ from tests.unit.core.fake_records import FakeRecords
 
 HELD = LockOutcome.HELD
 CONTENDED = LockOutcome.CONTENDED
+#: The default, as patient as upstream.
+LOCK_TIMEOUT_S = 120
 
 
 class Stand:
@@ -25,13 +27,10 @@ class Stand:
         nodes = (NodeAddress(0, "10.0.0.1"), NodeAddress(1, "10.0.0.2"))
         config = NodeConfig(0, nodes, Tunables(), cluster_lock=lock)
         self.state = State(config, FakeRecords())
-        self.answers: list[tuple[LockOutcome, str]] = []
-        self.losses: list[str] = []
         self.latencies: list[float] = []
         self.check_latencies: list[float] = []
         self.room = ClusterLock(
             self.state,
-            on_lost=self.losses.append,
             on_free=self.refuse,
             on_latency=self.latencies.append,
             on_check_latency=self.check_latencies.append,
@@ -41,7 +40,7 @@ class Stand:
         return f"this node could take {self.room.name} although leader {leader} holds it"
 
     def take(self) -> None:
-        self.room.take(lambda outcome, text: self.answers.append((outcome, text)))
+        self.room.acquire()
 
     def answer(self, attempt: int, outcome: LockOutcome, text: str = "") -> None:
         self.room.answered(LockAnswered(attempt, outcome, text))
@@ -79,7 +78,6 @@ class Stand:
 
 def test_a_cluster_without_a_lock_needs_none() -> None:
     stand = Stand(lock="")
-    assert not stand.room.is_needed
     stand.follow()
     stand.room.begin_check()
     assert stand.room.check().result() == ""
@@ -89,12 +87,11 @@ def test_a_cluster_without_a_lock_needs_none() -> None:
 def test_an_attempt_ends_with_the_lock_held_and_its_latency_is_counted() -> None:
     stand = Stand()
     stand.take()
-    assert stand.room.is_trying
+    assert stand.room.is_wanted
     assert stand.done() == [TakeLock(1)]
     stand.advance(0.25)
     stand.answer(1, HELD)
     assert stand.room.is_held
-    assert stand.answers == [(HELD, "")]
     assert stand.latencies == [0.25]
     assert stand.room.deadline_s is None
 
@@ -107,34 +104,14 @@ def test_a_slow_lock_is_logged() -> None:
     assert any("slow" in text for text in stand.logged(LogLevel.WARNING))
 
 
-def test_a_second_take_joins_the_first() -> None:
-    stand = Stand()
-    stand.take()
-    stand.take()
-    assert stand.done() == [TakeLock(1)]
-    stand.answer(1, CONTENDED)
-    assert stand.answers == [(CONTENDED, ""), (CONTENDED, "")]
-    assert not stand.room.is_trying
-    assert not stand.room.is_held
-
-
-def test_an_attempt_succeeds_at_once_if_the_lock_is_held() -> None:
-    stand = Stand()
-    stand.hold()
-    stand.take()
-    assert stand.answers == [(HELD, ""), (HELD, "")]
-    assert stand.done() == []
-
-
 def test_an_attempt_without_an_answer_times_out_and_leaves_nothing_behind() -> None:
     stand = Stand()
     stand.take()
     stand.done()
     stand.advance(LOCK_TIMEOUT_S - 0.01)
-    assert stand.answers == []
+    assert stand.done() == []
     stand.advance(0.02)
-    assert [outcome for outcome, _text in stand.answers] == [LockOutcome.TIMEOUT]
-    assert "hangs" in stand.answers[0][1]
+    assert "no answer within 120 s ('cluster lock timeout')" in stand.state.history.troubles[0].text
     assert stand.done() == [DropLock(1)]
     # A late answer: the lock must not stay with an attempt that has been given up.
     stand.answer(1, HELD)
@@ -148,7 +125,7 @@ def test_an_error_is_reported_until_the_lock_can_be_taken() -> None:
     stand.answer(1, LockOutcome.ERROR, "there is no directory '/clusterfs'")
     [trouble] = stand.state.history.troubles
     assert trouble.text.startswith("cannot take cluster lock") and "'/clusterfs'" in trouble.text
-    stand.take()
+    stand.advance(1)
     stand.answer(2, HELD)
     assert stand.state.history.troubles == ()
 
@@ -157,57 +134,36 @@ def test_an_error_is_logged_with_its_reason() -> None:
     stand = Stand()
     stand.take()
     stand.answer(1, LockOutcome.ERROR, "there is no directory '/clusterfs'")
-    assert stand.answers == [(LockOutcome.ERROR, "there is no directory '/clusterfs'")]
     assert any("there is no directory" in text for text in stand.logged(LogLevel.ERROR))
 
 
-def test_a_callback_may_try_again_at_once() -> None:
-    stand = Stand()
-    stand.room.take(lambda _outcome, _text: stand.take())
-    stand.answer(1, CONTENDED)
-    assert stand.done() == [TakeLock(1), TakeLock(2)]
-
-
-def test_a_dropped_attempt_never_calls_back() -> None:
+def test_a_released_attempt_is_not_repeated() -> None:
     stand = Stand()
     stand.take()
-    stand.room.drop("another node leads")
+    stand.room.release("another node leads")
     assert stand.done() == [TakeLock(1), DropLock(1)]
-    assert stand.answers == []
     stand.answer(1, CONTENDED)
-    assert stand.answers == []
-    stand.room.drop("again")
+    stand.advance(10)
+    stand.room.release("again")
     assert stand.done() == []
 
 
 def test_a_held_lock_is_given_back_and_can_be_taken_again() -> None:
     stand = Stand()
     stand.hold()
-    stand.room.drop("this node is stopped")
+    stand.room.release("this node is stopped")
     assert stand.done() == [DropLock(1)]
     assert not stand.room.is_held
     stand.take()
     assert stand.done() == [TakeLock(2)]
 
 
-def test_a_lost_lock_is_reported_once() -> None:
-    stand = Stand()
-    stand.hold()
-    stand.room.lost(LockLost(7, "another attempt"))
-    assert stand.losses == []
-    stand.room.lost(LockLost(1, "its file is gone"))
-    stand.room.lost(LockLost(1, "its file is gone"))
-    assert stand.losses == ["its file is gone"]
-    assert not stand.room.is_held
-    assert stand.done() == []
-
-
 def test_a_loss_after_the_drop_is_ignored() -> None:
     stand = Stand()
     stand.hold()
-    stand.room.drop("this node is stopped")
+    stand.room.release("this node is stopped")
     stand.room.lost(LockLost(1, "its helper has ended"))
-    assert stand.losses == []
+    assert not stand.room.is_wanted
 
 
 def test_if_the_leader_holds_the_lock_the_recovery_may_end() -> None:
@@ -288,7 +244,7 @@ def test_an_election_ends_a_look() -> None:
     assert stand.done() == [TakeLock(1, only_look=True), DropLock(1), TakeLock(2)]
     assert promise.result() == "an election began"
     stand.answer(1, CONTENDED)
-    assert stand.room.is_trying
+    assert stand.room.is_wanted
 
 
 def test_a_lock_that_became_free_by_a_change_of_leader_is_no_reason_to_refuse() -> None:
@@ -314,6 +270,7 @@ ACTS = st.sampled_from(
     [
         "take",
         "drop",
+        "retake",
         "held",
         "contended",
         "timeout",
@@ -342,8 +299,10 @@ def test_at_any_time_at_most_one_lock_is_held_and_each_attempt_ends(
         match act:
             case "take":
                 stand.take()
+            case "retake":
+                stand.room.retake("a test")
             case "drop":
-                stand.room.drop("a test")
+                stand.room.release("a test")
             case "held" | "contended" | "timeout" | "error":
                 if open_attempts.get(attempt):
                     # Each attempt is answered once.
@@ -377,7 +336,7 @@ def test_at_any_time_at_most_one_lock_is_held_and_each_attempt_ends(
                 open_attempts.pop(effect.attempt, None)
         assert len(open_attempts) <= 1
         assert stand.room.is_held == any(open_attempts.values())
-    stand.room.drop("the end")
+    stand.room.release("the end")
     stand.advance(LOCK_TIMEOUT_S)
     for effect in stand.done():
         if isinstance(effect, DropLock):
@@ -386,41 +345,44 @@ def test_at_any_time_at_most_one_lock_is_held_and_each_attempt_ends(
     assert stand.room.deadline_s is None
 
 
-def test_a_renewed_lock_is_given_back_and_taken_again() -> None:
+def test_a_contended_lock_is_tried_again_until_it_is_held():
     stand = Stand()
     stand.take()
-    stand.answer(1, HELD)
-    stand.done()
-    stand.advance(5)
-    renewed = stand.room.renew()
-    assert stand.done() == [DropLock(1), TakeLock(2)]
-    assert not renewed.done
+    stand.take()
+    stand.answer(1, CONTENDED)
+    stand.advance(1)
+    assert stand.done() == [TakeLock(1), TakeLock(2)]
     stand.answer(2, HELD)
-    assert renewed.result() is True
+    stand.take()
+    assert (stand.room.is_held, stand.done()) == (True, [])
+
+
+def test_a_slow_attempt_is_reported_and_still_counts():
+    stand = Stand()
+    stand.take()
+    stand.advance(SLOW_S)
+    assert "is slow or hangs" in stand.state.history.troubles[0].text
+    stand.advance(100)
+    stand.answer(1, HELD)
+    assert (stand.room.is_held, stand.state.history.troubles) == (True, ())
+
+
+def test_a_lost_lock_is_reported_once_and_taken_again():
+    stand = Stand()
+    stand.hold()
+    stand.room.lost(LockLost(7, "another attempt"))
     assert stand.room.is_held
-    assert stand.room.held_since_s == stand.state.now_s
-    assert stand.losses == []
+    stand.room.lost(LockLost(1, "its file is gone"))
+    stand.room.lost(LockLost(1, "its file is gone"))
+    assert (stand.room.is_held, len(stand.logged(LogLevel.ERROR))) == (False, 1)
+    stand.advance(0)
+    assert stand.done() == [TakeLock(2)]
 
 
-def test_a_lock_that_another_node_takes_during_a_renewal_is_lost() -> None:
+def test_a_lock_in_doubt_is_given_back_and_taken_again():
     stand = Stand()
-    stand.take()
-    stand.answer(1, HELD)
-    renewed = stand.room.renew()
-    stand.answer(2, CONTENDED, "held elsewhere")
-    assert renewed.result() is False
-    (loss,) = stand.losses
-    assert "held elsewhere" in loss
-    stand.done()
-
-
-def test_dropping_the_lock_during_a_renewal_reports_no_loss() -> None:
-    stand = Stand()
-    stand.take()
-    stand.answer(1, HELD)
-    renewed = stand.room.renew()
-    stand.room.drop("it leads no more")
-    stand.answer(2, HELD)
-    assert not renewed.done
-    assert DropLock(2) in stand.done()
-    assert stand.losses == []
+    stand.hold()
+    stand.room.retake("a test")
+    assert not stand.room.is_held
+    stand.advance(0)
+    assert stand.done() == [DropLock(1), TakeLock(2)]

@@ -9,12 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ctdbpy.core.effects import Effect, SendMessage
-from ctdbpy.core.inputs import LinkDown, LinkUp, MessageArrived, PeerState, PeerStateChanged
+from ctdbpy.core.inputs import LeaseHeld, LinkDown, LinkUp, MessageArrived, PeerState, PeerStateChanged
 from ctdbpy.core.leader.election import NEVER, best, is_eligible
+from ctdbpy.core.quorum import Quorum
+from ctdbpy.core.roles import Role, Term
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.srvids import SRVID_ELECTION, SRVID_LEADER
+from ctdbpy.wire.profiles import Profile, Profiles
+from ctdbpy.wire.srvids import SRVID_ELECTION, SRVID_LEADER, SRVID_PROFILES
 from ctdbpy.wire.structures import ElectionMessage, Timeval
 from tests.unit.core.fakes import Harness, several_nodes
 
@@ -135,26 +138,24 @@ def test_a_worse_claim_is_answered_with_ours() -> None:
 def test_the_leaders_end_is_noticed_by_its_link() -> None:
     harness = joined()
     harness.give(leads(1))
-    assert claims(harness.give(LinkDown(1, "reset")))
-    harness.advance(0.6)
+    assert broadcasts(harness.give(LinkDown(1, "reset"))) == [UNKNOWN_PNN, 0]
     assert leader(harness) == 0
 
 
 def test_a_resigned_leader_is_replaced_by_an_election() -> None:
     harness = joined()
     harness.give(leads(1))
-    harness.give(leads(UNKNOWN_PNN, source=1))
+    assert claims(harness.give(leads(UNKNOWN_PNN, source=1)))
     assert leader(harness) == UNKNOWN_PNN
-    assert claims(harness.give(claim(1, LATE, int(NodeFlag.STOPPED))))
-    harness.advance(0.6)
+    harness.give(claim(1, LATE, int(NodeFlag.STOPPED)))
     assert leader(harness) == 0
 
 
-def test_without_a_claim_after_a_resignation_the_node_calls_an_election() -> None:
+def test_without_a_claim_after_a_resignation_the_node_wins() -> None:
     harness = joined()
     harness.give(leads(1))
     harness.give(leads(UNKNOWN_PNN, source=1))
-    assert claims(harness.advance(0.6))
+    assert broadcasts(harness.advance(0.6)) == [0]
 
 
 def test_when_all_nodes_have_sent_their_claims_the_best_has_won_at_once() -> None:
@@ -174,8 +175,10 @@ def test_a_live_leader_is_not_replaced_by_a_better_claim() -> None:
     for asked in (claim(2, EARLY), leads(UNKNOWN_PNN, source=2)):
         effects = harness.give(asked)
         assert (broadcasts(effects), claims(effects), leader(harness)) == ([1], [], 1)
-    harness.give(PeerStateChanged(1, PeerState.SILENT, "a test"))
-    assert claims(harness.give(claim(2, EARLY))) or leader(harness) == 2
+    assert claims(harness.give(PeerStateChanged(1, PeerState.SILENT, "a test")))
+    harness.give(claim(2, EARLY))
+    harness.advance(0.3)
+    assert leader(harness) == 2
 
 
 def test_a_leader_named_by_another_node_is_accepted_only_if_it_is_out_of_reach() -> None:
@@ -192,7 +195,7 @@ def test_a_leader_named_by_another_node_is_accepted_only_if_it_is_out_of_reach()
     assert leader(near) == UNKNOWN_PNN
 
 
-def test_two_leaders_that_meet_elect_again() -> None:
+def test_a_leader_that_meets_one_without_a_term_calls_an_election() -> None:
     harness = joined()
     harness.advance(2.5)
     assert leader(harness) == 0
@@ -252,3 +255,119 @@ def test_a_node_that_cannot_lead_is_not_eligible() -> None:
     assert is_eligible(ElectionMessage(1, EARLY, 1, 0))
     assert not is_eligible(ElectionMessage(1, EARLY, 1, int(NodeFlag.BANNED)))
     assert not is_eligible(ElectionMessage(1, NEVER, 1, 0))
+
+
+def in_term(pnn, number, leader=None):
+    """The profile of a node that leads in this term, or follows `leader` in it."""
+    profile = Profile.of(pnn, term=Term(number, 0, pnn if leader is None else leader).text)
+    return MessageArrived(pnn, SRVID_PROFILES, Profiles((profile,)).pack())
+
+
+def one_of_three(**changes):
+    harness = Harness(several_nodes(3, **changes))
+    harness.give(LinkUp(1))
+    harness.give(LinkUp(2))
+    return harness
+
+
+def leading_in_term(number):
+    harness = Harness(several_nodes(3))
+    harness.give(LinkUp(1))
+    harness.give(in_term(1, number - 1, leader=2))
+    harness.advance(2)
+    assert (leader(harness), harness.node.state.leadership.term.number) == (0, number)
+    return harness
+
+
+def test_a_new_leader_sends_a_term_above_those_of_its_voters_before_it_announces_itself():
+    sent = [each for each in leading_in_term(8).effects if isinstance(each, SendMessage)]
+    first = next(at for at, each in enumerate(sent) if (each.srvid, each.data) == (SRVID_LEADER, U32.pack(0)))
+    (*_, profiles) = (each for each in sent[:first] if each.srvid == SRVID_PROFILES)
+    assert Term.parse(Profiles.unpack(profiles.data).entries[0].get("term")).number == 8
+
+
+def test_a_leader_follows_one_of_a_later_term_and_tells_its_followers():
+    harness = leading_in_term(5)
+    harness.give(in_term(1, 6))
+    effects = harness.give(leads(1))
+    assert (leader(harness), broadcasts(effects), claims(effects)) == (1, [1], [])
+
+
+def test_a_leader_of_an_earlier_term_is_told_who_leads_and_causes_no_election():
+    harness = leading_in_term(5)
+    harness.give(in_term(1, 4))
+    effects = harness.give(leads(1))
+    assert (leader(harness), broadcasts(effects), claims(effects)) == (0, [0], [])
+
+
+def test_a_leader_steps_down_for_an_unreachable_leader_only_if_that_has_the_later_term():
+    harness = leading_in_term(5)
+    harness.give(leads(2, source=1))
+    assert leader(harness) == 0
+    harness.give(in_term(1, 6, leader=2))
+    harness.give(leads(2, source=1))
+    assert (leader(harness), harness.node.state.leadership.role) == (2, Role.CUT_OFF)
+
+
+def test_a_follower_changes_to_another_leader_only_for_a_later_term():
+    harness = one_of_three()
+    for happened in (in_term(1, 5), leads(1), in_term(2, 4), leads(2)):
+        harness.give(happened)
+    assert leader(harness) == 1
+    harness.give(in_term(2, 6))
+    sent = [each for each in harness.give(leads(2)) if isinstance(each, SendMessage)]
+    assert leader(harness) == 2
+    assert SendMessage(1, SRVID_LEADER, U32.pack(2)) in sent
+
+
+def test_a_node_without_the_votes_of_a_majority_does_not_win():
+    """The two others have a live leader, so they send no claims."""
+    harness = one_of_three(quorum=Quorum.MAJORITY)
+    for happened in (in_term(1, 5), in_term(2, 5, leader=1), LeaseHeld()):
+        harness.give(happened)
+    assert 0 not in broadcasts(harness.advance(10))
+    harness.give(claim(2, LATE))
+    assert 0 in broadcasts(harness.advance(0.3))
+
+
+def test_a_node_that_calls_an_election_late_gets_the_claim_again():
+    harness = one_of_three()
+    assert claims(harness.advance(0.3))
+    assert [each.pnn for each in claims(harness.give(leads(UNKNOWN_PNN, source=1)))] == [0]
+
+
+terms = st.builds(Term, st.integers(0, 2), st.integers(0, 2), st.integers(0, 2))
+
+
+@given(terms, terms)
+def test_of_two_different_terms_exactly_one_is_later(one, other):
+    assert one.is_later_than(other) + other.is_later_than(one) == (one != other)
+    assert Term.parse(one.text) == one
+
+
+def test_other_texts_are_no_terms():
+    assert [Term.parse(text) for text in ("", "1 2", "1 2 x", "-1 2 3", "1 2 \u00b2")] == [None] * 5
+
+
+others = st.integers(1, 2)
+inputs = st.one_of(
+    st.builds(LinkUp, others),
+    st.builds(LinkDown, others, st.just("a test")),
+    st.builds(claim, others, st.sampled_from([EARLY, LATE, NEVER])),
+    st.builds(leads, st.sampled_from([0, 1, 2, UNKNOWN_PNN]), others),
+    st.builds(in_term, others, st.integers(0, 3), st.integers(0, 2)),
+    st.sampled_from([0.1, 0.3, 1.0, 6.0]),
+)
+
+
+@given(st.sampled_from(Quorum), st.lists(inputs, max_size=40))
+def test_any_input_in_any_role_makes_a_legal_transition(quorum, story):
+    """The harness validates the node after each step."""
+    harness = Harness(several_nodes(3, quorum=quorum))
+    harness.give(LeaseHeld())
+    for happened in story:
+        if isinstance(happened, float):
+            harness.advance(happened)
+        else:
+            harness.give(happened)
+    assert harness.node.components.election.deadline_s is not None

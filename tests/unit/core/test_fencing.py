@@ -220,10 +220,6 @@ def test_a_leader_that_has_just_started_learns_which_nodes_took_part() -> None:
     leader = cluster.nodes[1].node.state.leader
     assert orders(cluster, leader) == [0]
     cluster.give(leader, Fenced(0))
-    cluster.advance(1)
-    # The leader had no lease for a while, in which others could have taken node 0 back.
-    assert orders(cluster, leader) == [0, 0]
-    cluster.give(leader, Fenced(0))
     cluster.advance(10)
     agree(cluster, 1, 2)
 

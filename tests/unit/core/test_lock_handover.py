@@ -12,6 +12,7 @@ from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_LEADER
+from ctdbpy.wire.structures import Timeval
 from tests.unit.core.fakes import of_kind
 from tests.unit.core.test_locked_clusters import LockedCluster, agreed, left_out, running, serving
 
@@ -57,7 +58,10 @@ def test_a_leader_that_loses_an_election_leaves_the_lock_to_the_winner(quorum):
     cluster.advance(10)
     cluster.is_one_led_by(1)
     cluster.broken.clear()
-    # A leader calls an election if another node says that it leads, too.
+    # A leader calls an election if a node without a term says that it leads, too.
+    cluster.nodes[1].node.state.profiles.pop(0)
+    # The lock has failed for node 2, so it has to be fit for longer than the others to have the best claim.
+    cluster.nodes[2].node.components.election._since = Timeval(0, 0)
     cluster.give(1, MessageArrived(0, SRVID_LEADER, U32.pack(0)))
     cluster.advance(10)
     cluster.is_one_led_by(2)

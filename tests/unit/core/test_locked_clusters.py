@@ -10,9 +10,7 @@ import pytest
 
 from ctdbpy.core.effects import DropLock, Effect, Log, LogLevel, TakeLock
 from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome
-from ctdbpy.core.leader.cluster_lock import LOCK_TIMEOUT_S
 from ctdbpy.core.state import Quorum
-from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState
@@ -31,7 +29,7 @@ class LockedCluster(Cluster):
     """
 
     def __init__(
-        self, quorum: Quorum, count: int = 3, disks: Mapping[int, str] = MappingProxyType({})
+        self, quorum: Quorum, count: int = 3, disks: Mapping[int, str] = MappingProxyType({}), **changes
     ) -> None:
         self.broken: set[int] = set()
         self.hanging: set[int] = set()
@@ -40,7 +38,7 @@ class LockedCluster(Cluster):
         self.disks = dict(disks)
         self.holders: dict[str, tuple[int, int]] = {}
         self.asked = 0
-        super().__init__(count, cluster_lock="/clusterfs/lock", quorum=quorum)
+        super().__init__(count, cluster_lock="/clusterfs/lock", quorum=quorum, **changes)
 
     @property
     def holder(self) -> tuple[int, int] | None:
@@ -157,8 +155,8 @@ def test_a_stopped_leader_leaves_the_lock_to_another_node(quorum: Quorum) -> Non
     cluster.is_one_led_by(1)
 
 
-def test_a_lost_lock_is_taken_again_and_the_cluster_recovers(quorum: Quorum) -> None:
-    cluster = running(quorum)
+def test_a_lost_lock_is_taken_again_and_the_cluster_recovers() -> None:
+    cluster = running(Quorum.LOCK)
     before = cluster.nodes[0].node.state.generation
     cluster.lose("its file is gone")
     cluster.advance(3)
@@ -181,20 +179,21 @@ def test_a_node_that_cannot_take_the_lock_does_not_block_the_others(quorum: Quor
 def test_a_node_with_a_hanging_file_system_does_not_block_the_others(quorum: Quorum) -> None:
     cluster = LockedCluster(quorum)
     cluster.hanging = {2}
-    cluster.advance(LOCK_TIMEOUT_S + 5)
-    cluster.is_one_led_by(1)
+    cluster.advance(5)
+    (leader,) = cluster.leaders() - {2}
+    cluster.is_one_led_by(leader)
 
 
-def test_a_leader_that_loses_its_file_system_is_replaced_by_a_node_that_still_has_it(quorum: Quorum) -> None:
-    cluster = running(quorum)
+def test_a_leader_that_loses_its_file_system_is_replaced_by_a_node_that_still_has_it() -> None:
+    cluster = running(Quorum.LOCK)
     cluster.broken = {2}
     cluster.lose("its file system is gone")
     cluster.advance(5)
     cluster.is_one_led_by(1)
 
 
-def test_without_a_file_system_no_node_leads_until_it_is_back_and_the_log_stays_short(quorum: Quorum) -> None:
-    cluster = running(quorum)
+def test_without_a_file_system_no_node_leads_until_it_is_back_and_the_log_stays_short() -> None:
+    cluster = running(Quorum.LOCK)
     cluster.broken = {0, 1, 2}
     cluster.lose("its file system is gone")
     cluster.advance(60)
@@ -207,8 +206,8 @@ def test_without_a_file_system_no_node_leads_until_it_is_back_and_the_log_stays_
     cluster.is_one_led_by(leader)
 
 
-def test_a_lone_node_tries_to_take_the_lock_until_it_succeeds(quorum: Quorum) -> None:
-    cluster = running(quorum, 1)
+def test_a_lone_node_tries_to_take_the_lock_until_it_succeeds() -> None:
+    cluster = running(Quorum.LOCK, 1)
     cluster.broken = {0}
     cluster.asked = 0
     cluster.lose("its file system is gone")
@@ -251,18 +250,6 @@ def test_a_majority_leads_although_a_stranger_holds_the_lock() -> None:
     cluster.holder = None
     cluster.advance(2)
     cluster.is_one_led_by(leader)
-
-
-def test_the_leader_takes_a_free_lock_before_any_node_looks_at_it() -> None:
-    cluster = agreed()
-    cluster.advance(5)
-    (leader,) = cluster.leaders()
-    # The leader's last attempt was a moment ago. The former holder was fenced, so a recovery follows at once.
-    cluster.holder = None
-    cluster.ask(leader, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
-    cluster.advance(0.01)
-    cluster.is_one_led_by(leader)
-    assert not cluster.logged(LogLevel.ERROR, "does not keep locks between nodes")
 
 
 def test_a_lock_that_a_stranger_holds_is_waited_for() -> None:
@@ -371,15 +358,6 @@ def test_a_node_that_loses_its_file_system_gets_no_lock_on_its_own_disk() -> Non
     cluster.advance(60)
     assert serving(cluster) == {1}
     assert cluster.logged(LogLevel.ERROR, "it lies on a disk of this host now")
-
-
-def test_a_leader_that_is_alone_warns_of_a_lock_on_its_own_disk() -> None:
-    cluster = LockedCluster(Quorum.LOCK, 2, {0: "xfs", 1: "xfs"})
-    cluster.advance(10)
-    assert cluster.logged(LogLevel.WARNING, "holds no other node off") == 0, "they prove each other's"
-    cluster.kill(0)
-    cluster.advance(10)
-    assert cluster.logged(LogLevel.WARNING, "holds no other node off") == 1
 
 
 def test_two_sides_never_serve_at_the_same_time() -> None:

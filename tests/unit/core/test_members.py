@@ -103,7 +103,7 @@ def recovered_by_leader(*messages: MessageArrived) -> Harness:
     for pnn in (NO_LMASTER, LEADER):
         harness.give(LinkUp(pnn))
     state = harness.running_with_all()
-    state.leader = LEADER
+    harness.node.components.election.follow(LEADER)
     assert state.nodes[NO_LMASTER].flags == NodeFlag(0)
     harness.give(from_node(LEADER, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE)))
     for message in messages:

@@ -25,11 +25,12 @@ from ctdbpy.wire.srvids import SRVID_LEADER
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import Harness, of_kind, several_nodes
 from tests.unit.core.test_clusters import VOLATILE, agree, attach, stored
+from tests.unit.core.test_locked_clusters import LockedCluster
 
 
 def running(count: int = 3, quorum: Quorum = Quorum.MAJORITY) -> Cluster:
     """A stable cluster with a database. The highest pnn leads."""
-    cluster = Cluster(count, quorum=quorum)
+    cluster = LockedCluster(quorum, count) if quorum is Quorum.LOCK else Cluster(count, quorum=quorum)
     cluster.advance(10)
     attach(cluster, 0, VOLATILE, Control.DB_ATTACH)
     cluster.advance(5)
@@ -288,6 +289,7 @@ def test_a_lease_that_ends_with_the_first_recovery_leads_to_another_one() -> Non
     state = harness.node.state
     state.runstate = RunState.FIRST_RECOVERY
     state.set_recmode(RecoveryMode.NORMAL, "a test")
+    harness.node.components.serve_lease.recovered()
     harness.give(LeaseLost(""))
     assert state.is_recovering
 

@@ -1,0 +1,181 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A cluster lock that is slow, hangs or lies on a local disk causes no split brain or needless outage."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.core.effects import LogLevel, TakeLock, UpdateGuard
+from ctdbpy.core.inputs import (
+    LockAnswered,
+    LockOutcome,
+    LockStalled,
+    Paused,
+    PublicAddress,
+)
+from ctdbpy.core.quorum import Quorum
+from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.constants import RecoveryMode
+from ctdbpy.wire.controls import Control
+from tests.unit.core.fakes import of_kind
+from tests.unit.core.test_locked_clusters import LockedCluster, agreed, left_out, running, serving
+
+DISK = "ext4 '/dev/sda1', mounted at '/'"
+
+
+def troubles(cluster, pnn):
+    return " ".join(each.text for each in cluster.nodes[pnn].node.state.history.troubles)
+
+
+def generation(cluster, pnn=0):
+    return cluster.nodes[pnn].node.state.generation
+
+
+def stall(cluster, is_stalled=True):
+    pnn, attempt = cluster.holder
+    cluster.hanging = set(range(len(cluster.nodes))) if is_stalled else set()
+    cluster.give(pnn, LockStalled(attempt, is_stalled))
+
+
+def test_a_node_that_boots_without_link_and_file_system_does_not_serve_until_it_has_both():
+    cluster = running(Quorum.LOCK, 2)
+    cluster.kill(0)
+    cluster.others, cluster.disks = {0: "own"}, {0: DISK}
+    cluster.dead.add(1)
+    cluster.restart(0)
+    cluster.dead.clear()
+    for _ in range(100):
+        cluster.advance(0.2)
+        assert serving(cluster) == {1}
+    assert "mount the cluster file system" in troubles(cluster, 0)
+    cluster.link(0, 1)
+    for _ in range(100):
+        cluster.advance(0.05)
+        assert 0 not in serving(cluster)
+    assert (left_out(cluster), serving(cluster), cluster.leaders()) == ({0}, {1}, {1})
+    cluster.others, cluster.disks = {}, {}
+    cluster.advance(15)
+    cluster.is_one_led_by(1)
+    assert not troubles(cluster, 0)
+
+
+def test_linked_nodes_that_all_lack_the_file_system_serve_when_one_has_it():
+    cluster = LockedCluster(Quorum.LOCK, 2, {0: DISK, 1: DISK})
+    cluster.others = {0: "a", 1: "b"}
+    for _ in range(100):
+        cluster.advance(0.2)
+        assert not serving(cluster)
+    assert "mount the cluster file system" in troubles(cluster, 1)
+    del cluster.others[0], cluster.disks[0]
+    cluster.advance(15)
+    assert (left_out(cluster), serving(cluster)) == ({1}, {0})
+
+
+@pytest.mark.parametrize("dies", [0, 1])
+def test_nodes_on_one_host_show_each_other_that_their_disk_is_shared(dies):
+    cluster = LockedCluster(Quorum.LOCK, 2, {0: DISK, 1: DISK})
+    cluster.advance(10)
+    cluster.is_one_led_by(1)
+    cluster.kill(dies)
+    cluster.advance(10)
+    cluster.is_one_led_by(1 - dies)
+    assert not troubles(cluster, 1 - dies)
+
+
+def test_a_leader_that_reaches_neither_nodes_nor_clients_leaves_the_lock_to_the_other():
+    cluster = LockedCluster(Quorum.LOCK, 2, public_addresses=(PublicAddress("192.0.2.1", 24, ("eth1",)),))
+    cluster.advance(10)
+    cluster.nodes[1].host.links["eth1"] = False
+    cluster.give(1, cluster.nodes[1].host.seen())
+    cluster.advance(5)
+    assert cluster.leaders() == {1}, "it still serves the other node"
+    cluster.cut(0, 1)
+    cluster.advance(2)
+    assert (serving(cluster), cluster.holder[0]) == ({0}, 0)
+
+
+def test_a_lock_that_takes_a_minute_is_taken():
+    cluster = LockedCluster(Quorum.LOCK, 2)
+    cluster.hanging = {0, 1}
+    cluster.advance(60)
+    assert "is slow or hangs" in troubles(cluster, 1)
+    first = next(each for each in of_kind(cluster.nodes[1].effects, TakeLock) if not each.only_look)
+    cluster.holder = (1, first.attempt)
+    cluster.give(1, LockAnswered(first.attempt, LockOutcome.HELD))
+    cluster.advance(10)
+    cluster.is_one_led_by(1)
+
+
+@pytest.mark.parametrize("fault", ["hanging", "broken"])
+def test_a_majority_replaces_its_leader_without_the_lock(fault):
+    cluster = running(Quorum.MAJORITY)
+    setattr(cluster, fault, {0, 1})
+    cluster.kill(2)
+    cluster.advance(1)
+    assert serving(cluster) == {0, 1}
+    before = generation(cluster)
+    cluster.advance(300)
+    (leader,) = cluster.leaders()
+    assert (serving(cluster), generation(cluster)) == ({0, 1}, before)
+    assert "cluster lock" in troubles(cluster, leader)
+    assert not cluster.logged(LogLevel.ERROR, "lock")
+
+
+def test_a_majority_keeps_its_leader_when_the_lock_hangs_and_is_lost():
+    cluster = running(Quorum.MAJORITY)
+    before = generation(cluster)
+    stall(cluster)
+    assert "is slow or hangs" in troubles(cluster, 2)
+    cluster.advance(120)
+    cluster.lose("its file system has not answered")
+    cluster.hanging.clear()
+    cluster.advance(20)
+    cluster.is_one_led_by(2)
+    assert (generation(cluster), troubles(cluster, 2)) == (before, "")
+
+
+def test_a_majority_ends_a_recovery_although_the_lock_is_free():
+    cluster = agreed()
+    cluster.advance(5)
+    (leader,) = cluster.leaders()
+    # The leader's last attempt was a moment ago. The former holder was fenced, so a recovery follows at once.
+    cluster.holder = None
+    cluster.ask(leader, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
+    cluster.advance(0.01)
+    assert serving(cluster) == {0, 1, 2}
+    cluster.advance(1)
+    cluster.is_one_led_by(leader)
+
+
+def test_a_leader_whose_lock_hangs_goes_on_while_all_nodes_confirm_it():
+    cluster = running(Quorum.LOCK, 2)
+    before = generation(cluster)
+    stall(cluster)
+    assert of_kind(cluster.nodes[1].effects, UpdateGuard)[-1].needed == 1
+    cluster.advance(60)
+    stall(cluster, is_stalled=False)
+    cluster.advance(1)
+    cluster.is_one_led_by(1)
+    assert (generation(cluster), troubles(cluster, 1)) == (before, "")
+    assert of_kind(cluster.nodes[1].effects, UpdateGuard)[-1].needed == 0
+
+
+def test_a_leader_whose_lock_hangs_stops_when_it_loses_a_node_that_may_take_it():
+    cluster = running(Quorum.LOCK, 2)
+    stall(cluster)
+    # The file system has evicted the leader, and answers the other node again.
+    cluster.holder, cluster.hanging = None, {1}
+    cluster.cut(0, 1)
+    for _ in range(100):
+        assert 1 not in serving(cluster)
+        cluster.advance(0.05)
+    assert serving(cluster) == {0}
+
+
+def test_a_leader_that_was_paused_does_not_trust_its_lock():
+    cluster = running(Quorum.LOCK, 2)
+    cluster.holder = None
+    cluster.cut(0, 1)
+    cluster.give(1, Paused(60.0))
+    cluster.advance(5)
+    assert serving(cluster) == {0}
