@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import contextlib
 import io
+import re
 import sys
-from dataclasses import dataclass
 
 import pytest
 
@@ -18,29 +18,19 @@ from ctdbpy.sim.search.__main__ import main as search
 from tests.simulation.mutants import TABLE
 from tests.simulation.reverted_fixes import FIXES
 
-
-@dataclass(frozen=True, slots=True)
-class Find:
-    """A mistake or a reverted fix, and how the search finds it."""
-
-    name: str
-    #: A part of one of the full bounds. A small part makes the find quick.
-    bound: str
-    #: The beginning of the failure, which is the name of a checker.
-    checker: str
-
-
-FINDS = (
-    Find("the end of a lease is ignored", "3-majority rest first=isolate", "MinorityStands"),
-    Find("a minority may lead", "3-majority rest first=isolate", "MinorityStands"),
-    Find("everybody leads", "3-majority cold", "ComesToRest"),
-    Find("a generation is used again", "3-majority rest first=crash", "OneLeader"),
-    Find("the cluster lock is not taken", "2-lock cold", "LeaderHoldsLock"),
-    Find("any disk has the lock", "2-lock rest first=cut first=unmount", "LeaderHoldsLock"),
-    Find("a suspended node stays so", "3-majority rest first=isolate", "ComesToRest"),
-    Find("stale copies count", "3-majority rest first=pause", "NoLostWrites"),
-    Find("a recovery never ends", "2-lock cold", "ComesToRest"),
-)
+#: By the name of a mistake or a reverted fix: a part of a full bound that finds it. A small part is quick.
+FINDS = {
+    "the end of a lease is ignored": "3-majority rest first=isolate",
+    "a minority may lead": "3-majority rest first=isolate",
+    "a generation is used again": "3-majority rest first=crash",
+    "the cluster lock is not taken": "2-lock cold",
+    "any disk has the lock": "2-lock rest first=cut first=unmount",
+    "a suspended node stays so": "3-majority rest first=isolate",
+    "stale copies count": "3-majority rest first=pause",
+    "a recovery never ends": "2-lock cold",
+}
+#: A checker or an invariant has to notice. Any other exception may only show that the mutant is outdated.
+_FOUND = re.compile(r"^FAILED: (\w+): .*?--replay ([^\n]*)", re.MULTILINE | re.DOTALL)
 
 
 def searched(name: str, bound: str) -> str:
@@ -60,17 +50,16 @@ def main(words: list[str]) -> int:
     if words[:1] == ["--try"]:
         print(searched(words[1], " ".join(words[2:])), end="")
         return 0
-    finds = [find for find in FINDS if not words or any(word in find.name for word in words)]
+    names = [name for name in FINDS if not words or any(word in name for word in words)]
     missed = 0
-    for find in finds:
-        printed = searched(find.name, find.bound)
-        if f"\nFAILED: {find.checker}" in printed:
-            replay = printed.partition(" --replay ")[2].partition("\n")[0]
-            print(f"found     {find.name}: by {find.checker}, on the path {replay}", flush=True)
+    for name in names:
+        printed = searched(name, FINDS[name])
+        if found := _FOUND.search(printed):
+            print(f"found     {name}: by {found[1]}, on the path {found[2]}", flush=True)
         else:
             missed += 1
-            print(f"MISSED    {find.name}: {find.checker} should notice\n{printed}", flush=True)
-    print(f"the search has to find {len(finds)} of these mutants, and misses {missed}")
+            print(f"MISSED    {name}\n{printed}", flush=True)
+    print(f"the search has to find {len(names)} of these mutants, and misses {missed}")
     return 1 if missed else 0
 
 

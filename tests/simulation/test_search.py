@@ -18,7 +18,7 @@ from ctdbpy.sim.search.paths import Move, Path
 from ctdbpy.sim.search.tree import follow
 from tests.simulation.mutants import TABLE
 from tests.simulation.reverted_fixes import FIXES, ROOT
-from tests.simulation.searched_mutants import FINDS, Find
+from tests.simulation.searched_mutants import FINDS
 
 SEARCH = "ctdbpy.sim.search"
 MUTANTS = "tests.simulation.searched_mutants"
@@ -55,22 +55,22 @@ def test_every_path_of_a_full_bound_passes(bound: str) -> None:
     printed(SEARCH, *bound.split())
 
 
-@pytest.mark.parametrize("find", [pytest.param(find, id=find.name, marks=LONG) for find in FINDS])
-def test_the_search_finds_a_mutant(find: Find) -> None:
-    assert f"found     {find.name}:" in printed(MUTANTS, find.name)
+@pytest.mark.parametrize("name", [pytest.param(name, marks=LONG) for name in FINDS])
+def test_the_search_finds_a_mutant(name: str) -> None:
+    assert f"found     {name}:" in printed(MUTANTS, name)
 
 
 def test_a_failure_names_its_checker_and_the_moves_that_replay_it() -> None:
-    text = printed(MUTANTS, "--try", "the end of a lease is ignored", "3-majority rest first=isolate")
-    assert "FAILED: MinorityStands" in text
+    text = printed(MUTANTS, "--try", "a generation is used again", "3-majority rest first=crash")
+    assert "FAILED: OneLeader" in text
     module, *arguments = text.partition("replay: python -m ")[2].splitlines()[0].split()
     assert f"move {arguments[-1]}" in printed(module, *arguments)
 
 
 def test_the_full_bounds_include_the_small_ones_and_those_of_the_mutants() -> None:
-    for bound in (*SMALL, *(Bound.parse(find.bound) for find in FINDS)):
+    for bound in (*SMALL, *map(Bound.parse, FINDS.values())):
         assert any(full.includes(bound) for full in FULL), bound
-    assert {find.name for find in FINDS} <= {mutant.name for mutant in (*TABLE, *FIXES)}
+    assert set(FINDS) <= {mutant.name for mutant in (*TABLE, *FIXES)}
 
 
 def test_a_bound_does_not_include_a_deeper_or_finer_one_or_other_faults() -> None:

@@ -70,7 +70,7 @@ def _table(*rows: str) -> tuple[Bound, ...]:
     return tuple(map(Bound.parse, rows))
 
 
-_OF_LOCK: Final = "lock_lost,lock_hangs,lock_fails,unmount"
+_OF_LOCK: Final = ",".join(name for name, fault in FAULTS.items() if fault.needs_lock)
 
 #: For the gate: 20 s of CPU time at most.
 SMALL: Final = _table(
@@ -82,10 +82,10 @@ SMALL: Final = _table(
 )
 #: Ten minutes of CPU time at most.
 FULL: Final = _table(
+    "2-lock rest first changes",
     "2-lock cold steps",
     "2-lock cold delays",
     "2-lock rest steps",
-    "2-lock rest first changes",
     "2-lock rest first=crash,power,cut,lock_lost delays",
     "3-majority cold changes",
     "3-majority rest steps=power,cut",

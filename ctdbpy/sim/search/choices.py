@@ -140,7 +140,7 @@ class _Watch:
             return None
         state = node.node.state
         return (
-            state.leader,
+            state.leadership,
             state.generation,
             state.is_recovering,
             bool(state.lease.suspended),

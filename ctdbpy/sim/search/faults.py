@@ -10,6 +10,7 @@ from itertools import combinations, permutations
 from typing import Final
 
 from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.locks import ClusterLock
 from ctdbpy.sim.node import SimNode
 
 #: A daemon that restarts is away for this time: less than the others need to go on without it.
@@ -52,6 +53,22 @@ class Fault:
     happen: Callable[..., None]
     is_possible: Callable[..., bool] = _all_up
     needs_lock: bool = False
+    #: It breaks only the lock's storage, and no node or link.
+    is_of_storage: bool = False
+
+
+def _of_storage(happen: Callable[[ClusterLock], None]) -> Fault:
+    return Fault(Target.CLUSTER, lambda cluster: happen(cluster.lock), needs_lock=True, is_of_storage=True)
+
+
+def _of_holder(happen: Callable[[ClusterLock], None]) -> Fault:
+    return Fault(
+        Target.NODE,
+        lambda cluster, _: happen(cluster.lock),
+        lambda cluster, node: cluster.lock.holder == node.pnn,
+        needs_lock=True,
+        is_of_storage=True,
+    )
 
 
 def _runs(_cluster: Cluster, node: SimNode) -> bool:
@@ -61,6 +78,13 @@ def _runs(_cluster: Cluster, node: SimNode) -> bool:
 def _restart(cluster: Cluster, node: SimNode) -> None:
     node.crash()
     cluster.world.later(RESTART_S, lambda: None if node.is_up else node.boot())
+
+
+def _boot_unmounted(cluster: Cluster, node: SimNode) -> None:
+    """The node boots without its private link, and so without the cluster file system."""
+    _restart(cluster, node)
+    cluster.network.split([node.pnn])
+    cluster.lock.unmount(node)
 
 
 def _stop(cluster: Cluster, node: SimNode) -> None:
@@ -91,14 +115,12 @@ FAULTS: Final = {
         Target.PATH, lambda cluster, one, other: cluster.network.cut(one.pnn, other.pnn, both=False)
     ),
     "reset": Fault(Target.LINK, lambda cluster, one, other: cluster.network.reset(one.pnn, other.pnn)),
-    "lock_lost": Fault(
-        Target.NODE,
-        lambda cluster, _: cluster.lock.lose(),
-        lambda cluster, node: cluster.lock.holder == node.pnn,
-        needs_lock=True,
-    ),
-    "lock_hangs": Fault(Target.CLUSTER, lambda cluster: cluster.lock.hang(), needs_lock=True),
-    "lock_fails": Fault(Target.CLUSTER, lambda cluster: cluster.lock.refuse(), needs_lock=True),
+    "lock_lost": _of_holder(ClusterLock.lose),
+    "lock_evicts": _of_holder(ClusterLock.evict),
+    "lock_hangs": _of_storage(ClusterLock.hang),
+    "lock_is_slow": _of_storage(ClusterLock.slow_down),
+    "lock_fails": _of_storage(ClusterLock.refuse),
     "unmount": Fault(Target.NODE, lambda cluster, node: cluster.lock.unmount(node), needs_lock=True),
+    "boot_unmounted": Fault(Target.NODE, _boot_unmounted, _runs, needs_lock=True),
     "repair": Fault(Target.CLUSTER, lambda cluster: cluster.faults.mend()),
 }

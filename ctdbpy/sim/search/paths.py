@@ -88,7 +88,7 @@ class Path(Cluster):
         self._fault: Move | None = None
         self._end_s = 0.0
         self._is_peace = False
-        self._majority_served_s = 0.0
+        self._served_s = 0.0
 
     @property
     def command(self) -> str:
@@ -153,7 +153,7 @@ class Path(Cluster):
         """Go on without further moves, and repair everything. The cluster must come to rest with all data."""
         while not self.is_over:
             self.step()
-        self._check_majority()
+        self._check_service()
         self.world.say("peace")
         self._is_peace = True
         for program in self._programs:
@@ -164,22 +164,21 @@ class Path(Cluster):
         for checker in self.checkers:
             checker.at_rest()
 
-    def _check_majority(self) -> None:
-        """A majority that has served rides out one fault, and any number of faults of the lock."""
-        names = [move.name for move in self.moves if move.name in FAULTS and move.name != "repair"]
-        if self.quorum is Quorum.MAJORITY and self._names[1] == "rest":
-            is_due = sum(not FAULTS[name].needs_lock for name in names) <= 1
-            if is_due and self._majority_served_s < self._end_s - HOLD_S / 2:
-                raise self._others.fail(
-                    f"no majority has served in the last {HOLD_S / 2} s before the repair"
-                )
+    def _check_service(self) -> None:
+        """A cluster at rest rides out one fault. A majority also rides out those of the lock's storage."""
+        faults = [FAULTS[move.name] for move in self.moves if move.name not in (LATE, RESENT, "repair")]
+        if self.quorum is Quorum.MAJORITY:
+            faults = [fault for fault in faults if not fault.is_of_storage]
+        if self._names[1] == "rest" and len(faults) <= 1 and self._served_s < self._end_s - HOLD_S / 2:
+            raise self._others.fail(f"too few nodes have served in the last {HOLD_S / 2} s before the repair")
 
     def _is_answered(self) -> bool:
         return all(program.asked_s is None for program in self._programs if program.lives)
 
     def _look(self) -> None:
-        if sum(map(_serves, self.nodes)) * 2 > len(self.nodes):
-            self._majority_served_s = self.world.now_s
+        needed = len(self.nodes) // 2 + 1 if self.quorum is Quorum.MAJORITY else 1
+        if sum(map(_serves, self.nodes)) >= needed:
+            self._served_s = self.world.now_s
         if not self._is_peace:
             self.start_programs()
             self.world.later(LOOK_S, self._look)

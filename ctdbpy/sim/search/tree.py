@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, TypeVar
 
+from ctdbpy.sim.checkers import Violation
 from ctdbpy.sim.search.bounds import Bound, Level
 from ctdbpy.sim.search.choices import scout
 from ctdbpy.sim.search.paths import Move, Path
@@ -127,8 +128,10 @@ def _checked(path: Path, run: Callable[[], None]) -> Outcome:
     before, failure = path.steps, ""
     try:
         run()
-    except AssertionError as error:
-        failure = str(error) or traceback.format_exc(limit=-4)
+    except Violation as violation:
+        failure = str(violation)
+    except AssertionError:
+        failure = f"Invariant: {traceback.format_exc(limit=-3)}"
     except Exception:
         failure = traceback.format_exc()
     return Outcome(1, path.steps - before, path.steps, (Failure(failure, path.command),) if failure else ())
