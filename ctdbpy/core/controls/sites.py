@@ -18,6 +18,7 @@ from ctdbpy.errors import StoreError
 from ctdbpy.wire.codecs import U32, U64
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, RecoveryMode
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.profiles import is_free
 from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader, db_id_of
 from ctdbpy.wire.sites import LOCKS, Reclaim, ReclaimStep, RemoteCopies, RemoteCopy, transaction_lock_key
 from ctdbpy.wire.structures import VnnMap
@@ -39,6 +40,7 @@ async def _stand_by(components: Components, request: Request, srvid: int) -> Rep
     copies = [_describe(components, each, request.pnn, srvid) for each in state.databases.values()]
     described = await components.runner.gather("stand by", copies)
     if not srvid:
+        components.cluster_lock.begin_check()
         was_left_out = state.lease.suspended or any(each.is_invalid for each in state.databases.values())
         await _note_transactions(components)
         if was_left_out:
@@ -139,7 +141,7 @@ async def _resume(components: Components, request: Request, members: VnnMap) -> 
     """Serve again, together with these members."""
     state = components.state
     await components.serve_lease.lasting_obstacle(components.runner)
-    if reason := _obstacle(components, request, members):
+    if reason := await components.cluster_lock.check() or _obstacle(components, request, members):
         return refuse(reason)
     # Earlier reasons for a recovery no longer apply, because this node begins without volatile records.
     state.recovery_wanted = ""
@@ -168,7 +170,8 @@ def _obstacle(components: Components, request: Request, members: VnnMap) -> str:
     for database in state.databases.values():
         if database.generation != state.generation:
             return f"{database.name!r} was attached meanwhile"
-    return components.serve_lease.obstacle()
+    # With another lock, it may have another cluster file system, too.
+    return (is_free(state.lock.view) and state.lock.doubt) or components.serve_lease.obstacle()
 
 
 def _is_from_leader(state: State, request: Request) -> bool:

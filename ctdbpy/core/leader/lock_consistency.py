@@ -232,7 +232,9 @@ class LockConsistency:
         is_sure = self._sees_free and (
             state.now_s >= self._since_s + LEAVE_S or not state.lock.is_shown_shared
         )
-        return is_sure and state.is_led and not state.is_recovering and not state.is_inactive
+        # The leader fetches the records of a remote node before each recovery.
+        has_handed_over = not state.is_recovering or state.own.is_remote
+        return is_sure and state.is_led and has_handed_over and not state.is_inactive
 
     def _profile(self, pnn: int) -> Profile:
         """What a node reports; without fields if it runs ctdbd or the first release."""

@@ -10,6 +10,7 @@ from ctdbpy.core.inputs import (
     LockAnswered,
     LockOutcome,
     LockStalled,
+    NodeAddress,
     Paused,
     PublicAddress,
 )
@@ -179,3 +180,25 @@ def test_a_leader_that_was_paused_does_not_trust_its_lock():
     cluster.give(1, Paused(60.0))
     cluster.advance(5)
     assert serving(cluster) == {0}
+
+
+def test_a_remote_node_with_another_lock_does_not_serve_for_a_moment():
+    nodes = [
+        NodeAddress(pnn, f"10.0.0.{pnn + 1}", site=at, is_remote=at == "b") for pnn, at in enumerate("aab")
+    ]
+    cluster = LockedCluster(Quorum.LOCK, nodes=tuple(nodes))
+    cluster.advance(10)
+    assert serving(cluster) == {0, 1, 2}
+    for pnn in (0, 1):
+        cluster.cut(pnn, 2)
+    cluster.advance(5)
+    cluster.others = {2: "other"}
+    for pnn in (0, 1):
+        cluster.link(pnn, 2)
+    for _ in range(200):
+        cluster.advance(0.05)
+        assert 2 not in serving(cluster)
+    assert left_out(cluster) == {2}
+    cluster.others.clear()
+    cluster.advance(30)
+    assert serving(cluster) == {0, 1, 2}
