@@ -126,7 +126,7 @@ def restore_db(session: Session, file: Path, names: tuple[str, ...], key: bytes)
                 backups.check_backup(stored)
                 database = databases.attach(cluster.connection, name, DbFlag(each.flags))
                 databases.replace_records(
-                    cluster, database, backups.read_buffers(stored), count=stored.records
+                    cluster, database, backups.read_buffers(stored), count=stored.records, renumber=True
                 )
     session.done(f"{', '.join(names)}: as of {moment}", databases=names)
 

@@ -10,7 +10,12 @@ from ctdbpy.cli.session import Session
 from ctdbpy.client.commands import databases as commands
 from ctdbpy.wire.records import db_id_of
 
-db = group("Databases, their records, backups and modes.", "ctdbpy.cli.db_records", "ctdbpy.cli.db_files")
+db = group(
+    "Databases, their records, backups and modes.",
+    "ctdbpy.cli.db_records",
+    "ctdbpy.cli.db_files",
+    "ctdbpy.cli.db_copies",
+)
 
 
 @db.command("list")

@@ -4,7 +4,11 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
+from tempfile import TemporaryDirectory
 
 import click
 
@@ -15,8 +19,10 @@ from ctdbpy.cli.session import Session
 from ctdbpy.client import backups, databases
 from ctdbpy.client.backups import Backup
 from ctdbpy.errors import ClientError
+from ctdbpy.store.kept_copies import database_of
 from ctdbpy.store.tdb import Tdb
-from ctdbpy.wire.records import RecordHeader
+from ctdbpy.wire.constants import DbFlag
+from ctdbpy.wire.records import RecordHeader, db_id_of
 
 
 @db.command("backup")
@@ -51,8 +57,12 @@ def backup(session: Session, database: str, file: str) -> None:
 @waits
 @click.pass_obj
 def restore(session: Session, file: str, name: str | None) -> None:
-    """Replace all records of a database by those in FILE, on every node."""
-    found = _read(file)
+    """Replace all records of a database by those in FILE, a backup or a kept copy, on every node."""
+    with _read(file) as found:
+        _restore(session, found, name)
+
+
+def _restore(session: Session, found: Backup, name: str | None) -> None:
     backups.check_backup(found)
     target = name or found.name
     moment = datetime.fromtimestamp(found.time_s, UTC).astimezone().isoformat(sep=" ", timespec="seconds")
@@ -61,7 +71,9 @@ def restore(session: Session, file: str, name: str | None) -> None:
     )
     with session.cluster() as cluster:
         database = databases.attach(cluster.connection, target, found.flags)
-        databases.replace_records(cluster, database, backups.read_buffers(found), count=found.records)
+        databases.replace_records(
+            cluster, database, backups.read_buffers(found), count=found.records, renumber=True
+        )
     session.done(f"{target} has the {found.records} records of {moment}", records=found.records)
 
 
@@ -69,11 +81,10 @@ def restore(session: Session, file: str, name: str | None) -> None:
 @click.argument("file")
 @click.pass_obj
 def show_backup(session: Session, file: str) -> None:
-    """Show the records in FILE, without the daemon."""
-    buffers = backups.read_buffers(_read(file))
-    show_records(
-        session, ((each.key, each.header, each.value) for buffer in buffers for each in buffer.records)
-    )
+    """Show the records in FILE, a backup or a kept copy, without the daemon."""
+    with _read(file) as found:
+        records = (each for buffer in backups.read_buffers(found) for each in buffer.records)
+        show_records(session, ((each.key, each.header, each.value) for each in records))
 
 
 @db.command("file-get")
@@ -118,8 +129,19 @@ def file_put(session: Session, file: str, key: str, value: str, rsn: int, dmaste
     session.done(f"the record is stored in {file}")
 
 
-def _read(path: str) -> Backup:
-    try:
-        return backups.read_backup(path)
-    except OSError as error:
-        raise ClientError(f"cannot read '{path}': {error.strerror}") from error
+@contextmanager
+def _read(path: str) -> Iterator[Backup]:
+    """The backup in a file. A kept copy is a TDB file, and is turned into a temporary backup."""
+    with ExitStack() as stack:
+        try:
+            if name := database_of(path):
+                kept_s = int(os.stat(path).st_mtime)
+                scratch = os.path.join(stack.enter_context(TemporaryDirectory()), "backup")
+                with Tdb.open(path, open_flags=os.O_RDWR) as tdb:
+                    found = backups.write_backup(scratch, name, DbFlag.PERSISTENT, db_id_of(name), tdb)
+                found = replace(found, time_s=kept_s)
+            else:
+                found = backups.read_backup(path)
+        except OSError as error:
+            raise ClientError(f"cannot read '{path}': {error.strerror}") from error
+        yield found

@@ -14,10 +14,11 @@ from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError
 from ctdbpy.store import bulk
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.wire.codecs import U64
 from ctdbpy.wire.constants import DbFlag, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.databases import DbIdMap, PullDbExt, TransDb
-from ctdbpy.wire.records import RecBuffer, RecData
+from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData, RecordHeader
 from ctdbpy.wire.srvids import SRVID_TOOL_RANGE
 
 #: Flags of databases with a full copy on every node.
@@ -164,9 +165,17 @@ def detach(cluster: Cluster, database: Database) -> None:
 
 
 def replace_records(
-    cluster: Cluster, database: Database, buffers: Iterable[RecBuffer] = (), *, count: int = 0
+    cluster: Cluster,
+    database: Database,
+    buffers: Iterable[RecBuffer] = (),
+    *,
+    count: int = 0,
+    renumber: bool = False,
 ) -> None:
     """Replace all records of a database on every active node by those in `buffers`, `count` in total.
+
+    renumber: give a persistent or replicated database a sequence number above all that it has had. Then a
+    leader that compares only numbers, as ctdbd does, prefers it to the copy of a node that is away.
 
     If this fails after the databases were frozen, a recovery restores the old records.
     """
@@ -177,9 +186,14 @@ def replace_records(
     try:
         cluster.everywhere(Control.DB_FREEZE, database.db_id, nodes)
         cluster.everywhere(Control.DB_TRANSACTION_START, transaction, nodes)
+        number = 0
+        if renumber and not database.is_volatile:
+            numbers = [connection.ask(Control.GET_DB_SEQNUM, database.db_id, destnode=pnn) for pnn in nodes]
+            # A node that died during a commit may be one ahead.
+            number = max(numbers) + 2
         cluster.everywhere(Control.WIPE_DATABASE, transaction, nodes)
-        if count:
-            _push(cluster, database, buffers, count, nodes)
+        if count or number:
+            _push(cluster, database, buffers, count, nodes, number)
         cluster.everywhere(Control.DB_SET_HEALTHY, database.db_id, nodes)
         cluster.everywhere(Control.DB_TRANSACTION_COMMIT, transaction, nodes)
         cluster.everywhere(Control.DB_THAW, database.db_id, nodes)
@@ -190,17 +204,32 @@ def replace_records(
 
 
 def _push(
-    cluster: Cluster, database: Database, buffers: Iterable[RecBuffer], count: int, nodes: list[int]
+    cluster: Cluster,
+    database: Database,
+    buffers: Iterable[RecBuffer],
+    count: int,
+    nodes: list[int],
+    number: int,
 ) -> None:
+    """number: if not 0, the least sequence number that the database gets."""
     push = PullDbExt(database.db_id, 0, _SRVID_PUSH)
     cluster.everywhere(Control.DB_PUSH_START, push, nodes)
-    sent = 0
-    for buffer in buffers:
-        data = RecBuffer(database.db_id, buffer.records).pack()
+
+    def send(records: tuple[RecData, ...]) -> None:
+        data = RecBuffer(database.db_id, records).pack()
         for pnn in nodes:
             cluster.connection.message(pnn, _SRVID_PUSH, data)
+
+    sent, old = 0, []
+    for buffer in buffers:
+        old += [each for each in buffer.records if number and each.key == SEQNUM_KEY]
+        send(tuple(each for each in buffer.records if not (number and each.key == SEQNUM_KEY)))
         sent += len(buffer.records)
         cluster.progress(f"all nodes have the records ({sent} of {count} sent)")
+    if number:
+        number = max([number, *(U64.unpack(each.value) for each in old if len(each.value) == U64.size)])
+        send((RecData.of(SEQNUM_KEY, RecordHeader(1, cluster.connection.pnn), U64.pack(number)),))
+        count += 1 - len(old)
     for pnn, arrived in cluster.everywhere(Control.DB_PUSH_CONFIRM, database.db_id, nodes).items():
         if arrived != count:
             raise ClientError(

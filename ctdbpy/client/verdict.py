@@ -25,6 +25,8 @@ FAILING: Final = "recoveries fail"
 NO_LOCK: Final = "cannot take cluster lock"
 #: Part of a node's text if its lock is slow, or lies on a local disk.
 _LOCK_IS_USELESS: Final = r"cluster lock .*does not answer|does not serve: cluster lock"
+#: Part of the leader's text while it waits for a node that may have newer persistent databases.
+STALE: Final = "databases may be stale"
 #: Part of a remote node's text if it reaches no node of the main site.
 CUT_OFF: Final = "cut off from the main site"
 
@@ -147,7 +149,10 @@ def _outage(sight: Sight) -> Iterator[Finding]:
     if present and not (sight.is_recovering or all(still.values())):
         return
     whys = [why for found in still.values() for why in found]
-    if not present:
+    stale = [text for node in present for text in sight.said(node.pnn, TROUBLE) if STALE in text]
+    if stale:
+        whys, still = stale, {}
+    elif not present:
         whys = ["all nodes that can be reached are stopped or banned"]
     elif not whys:
         failed = [event.text for event in sight.events if event.kind in ("recovery", "blame")]
@@ -273,7 +278,9 @@ def _troubles(sight: Sight) -> Iterator[Finding]:
     by_text: dict[str, list[int]] = {}
     for node in sight.nodes:
         for text in sight.said(node.pnn, TROUBLE):
-            by_text.setdefault(text, []).append(node.pnn)
+            # `_outage` reports the wait for newer databases.
+            if STALE not in text:
+                by_text.setdefault(text, []).append(node.pnn)
     for text, pnns in by_text.items():
         node_ = pnns[0] if len(pnns) == 1 else None
         yield Finding(Level.WARNING, Cause.TROUBLE, f"{_named(pnns)}: {text}", _hint(text), node=node_)
@@ -325,6 +332,14 @@ _OF_FLAGS: Final = {
 #: Patterns in the texts of reasons, and how to repair what they name.
 _HINTS: Final = (
     (r"of \d+ nodes (is|are) up", "start ctdbpyd on the other nodes, or repair their network"),
+    (
+        STALE,
+        "start ctdbpyd there; to go on without its last changes, run 'ctdbctl db accept-stale'",
+    ),
+    (
+        r"replaced copies are kept",
+        "'ctdbctl db kept' lists the files; restore or repeat what is missing, then run 'ctdbctl db dismiss'",
+    ),
     (
         CUT_OFF,
         "repair the line; if the main site is lost for good, see 'ctdbctl cluster promote --help'",

@@ -30,6 +30,7 @@ from ctdbpy.core.leader.lock_consistency import LockConsistency
 from ctdbpy.core.leader.reachability import Reachability
 from ctdbpy.core.leader.recovery import Recovery
 from ctdbpy.core.leader.remote_nodes import RemoteNodes
+from ctdbpy.core.leader.stale_copies import StaleCopies
 from ctdbpy.core.membership.agreements import Agreements
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.configuration import Configuration
@@ -50,6 +51,7 @@ from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.attaches import Attaches
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.freezes import Freezes
+from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.holders import Holders
 from ctdbpy.core.records.pushes import Pushes
 from ctdbpy.core.records.reclaims import Reclaims
@@ -103,7 +105,9 @@ class Components:
         self.serve_lease = ServeLease(state)
         self.serving = Serving(state, self.runner, self.serve_lease.obstacle)
         self.holders = Holders(state)
-        self.freezes = Freezes(state, self.runner, self.jobs, self.holders)
+        self.histories = Histories(state, self.runner, self.jobs)
+        self.stale_copies = StaleCopies(state)
+        self.freezes = Freezes(state, self.runner, self.jobs, self.holders, self.histories)
         self.attaches = Attaches(state, self.serving)
         self.pushes = Pushes(state, self.runner, self.jobs)
         self.remote_commits = RemoteCommits(
@@ -118,6 +122,7 @@ class Components:
             self.routing,
             self.jobs,
             self.pushes,
+            self.histories,
             self.remote_commits,
             self.serving,
             lambda pnn: self.profiles.has_feature(pnn, EARLY_COMMITS),
@@ -159,7 +164,13 @@ class Components:
         self.sites = Sites(state, self.agreements, self.serve_lease)
         self.distances = Distances(state, self.runner, self.routing, self.flags)
         self.remote_nodes: RemoteNodes = RemoteNodes(
-            state, self.runner, self.routing, self.jobs, self.remote_commits, self.takeovers.want
+            state,
+            self.runner,
+            self.routing,
+            self.jobs,
+            self.remote_commits,
+            self.histories,
+            self.takeovers.want,
         )
         #: The cluster has remote nodes, or had some since this node started.
         self._has_sites = False
@@ -174,6 +185,8 @@ class Components:
             self.agreeing,
             self.fitness,
             self.remote_nodes,
+            self.histories,
+            self.stale_copies,
         )
         self.reachability = Reachability(state, self.bans)
         self.leader_loop = LeaderLoop(
@@ -239,6 +252,8 @@ class Components:
         self.addresses.settle()
         if self._has_sites or self.state.sites.remote:
             self._settle_sites()
+        self.histories.settle()
+        self.stale_copies.settle()
         self.profiles.settle()
         self.keys.settle()
         self.freezes.settle()
@@ -323,4 +338,5 @@ class Components:
             await handing
         await self.addresses.operations.finish()
         await self.farewell.say()
+        await self.freezes.finish_histories()
         self.state.emit(Exit(0, reason))

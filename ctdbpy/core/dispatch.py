@@ -65,6 +65,10 @@ class Host(Protocol):
 
     def keep_agreement(self, keep_id: int, text: str) -> None: ...
 
+    def keep_history(self, effect: effects.KeepHistory) -> None: ...
+
+    def list_kept_copies(self, effect: effects.ListKeptCopies) -> None: ...
+
     def give_keys(self, effect: effects.GiveKeys) -> None: ...
 
     def change_keys(self, effect: effects.ChangeKeys) -> None: ...
@@ -143,6 +147,10 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             host.read_file(effect)
         case effects.KeepAgreement(keep_id, text):
             host.keep_agreement(keep_id, text)
+        case effects.KeepHistory():
+            host.keep_history(effect)
+        case effects.ListKeptCopies():
+            host.list_kept_copies(effect)
         case effects.GiveKeys():
             host.give_keys(effect)
         case effects.ChangeKeys():

@@ -165,6 +165,10 @@ class JobKind(Enum):
                                               number of records, which are stored here as well
     SYNC        -                             -      flush everything stored so far to disk
     FETCH       key                           last: the stored record with its header, empty if there is none
+    DIGEST      -, or a rec_buffer            last: `Content` of the copy as its transaction has changed it,
+                                              or of that buffer
+    KEEP        name, NUL, -, or rec_buffer   last: path      write the copy as it was before its transaction,
+                                              or that buffer, to a new TDB file on disk
     CHECK       -                             -      tdb_check of the file
     VACUUM_SCAN -                             parts: rec_data (key, header) of empty records owned here
     FREE_AREAS  -                             last: u32 free areas in the file, neighbours made one
@@ -186,6 +190,8 @@ class JobKind(Enum):
     SPREAD = "spread"
     SYNC = "sync"
     FETCH = "fetch"
+    DIGEST = "digest"
+    KEEP = "keep"
     CHECK = "check"
     VACUUM_SCAN = "vacuum_scan"
     FREE_AREAS = "free_areas"
@@ -226,6 +232,25 @@ class SetHealth:
 
     name: str
     reason: str
+
+
+@immutable
+class KeepHistory:
+    """Replace the history file by this text. `inputs.HistoryKept` with this id answers when it is on disk."""
+
+    keep_id: int
+    text: str
+
+
+@immutable
+class ListKeptCopies:
+    """Look for kept copies of databases; `inputs.KeptCopiesListed` with this id answers.
+
+    dismiss: first dismiss those of the database with this name; "" means all.
+    """
+
+    list_id: int
+    dismiss: str | None = None
 
 
 @immutable
@@ -568,6 +593,8 @@ Effect = (
     | HoldJob
     | SetHealth
     | ReadNodes
+    | KeepHistory
+    | ListKeptCopies
     | KeepAgreement
     | GiveKeys
     | ChangeKeys

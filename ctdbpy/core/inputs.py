@@ -216,6 +216,23 @@ class AgreementKept:
 
 
 @immutable
+class HistoryKept:
+    """The history file is on disk (`effects.KeepHistory`). If writing failed, `error` says why."""
+
+    keep_id: int
+    error: str = ""
+
+
+@immutable
+class KeptCopiesListed:
+    """The paths of the kept copies that are not dismissed (`effects.ListKeptCopies`)."""
+
+    list_id: int
+    paths: tuple[str, ...] = ()
+    error: str = ""
+
+
+@immutable
 class KeysRead:
     """The ids of the cluster keys that this node has now. `error`: what is wrong with the key file, or ""."""
 
@@ -617,6 +634,8 @@ Input = (
     | ClientBehind
     | RevokeWanted
     | NodesRead
+    | HistoryKept
+    | KeptCopiesListed
     | AgreementKept
     | KeysRead
     | KeysGiven

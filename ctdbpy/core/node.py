@@ -39,11 +39,13 @@ from ctdbpy.core.inputs import (
     Fenced,
     HeartbeatsBlocked,
     HeartbeatsRefused,
+    HistoryKept,
     HomeNodesRead,
     HostSeen,
     Input,
     JobAnswered,
     KeepaliveArrived,
+    KeptCopiesListed,
     KeysChanged,
     KeysGiven,
     KeysRead,
@@ -266,6 +268,10 @@ class Node:
                 components.links.file_read(happened)
             case AgreementKept():
                 components.agreements.kept(happened)
+            case HistoryKept():
+                components.histories.kept(happened)
+            case KeptCopiesListed():
+                components.histories.listed(happened)
             case KeysRead():
                 components.keys.read(happened)
             case KeysGiven():
@@ -342,6 +348,7 @@ class Node:
             return
         state.runstate = RunState.SETUP
         components.attaches.attach_found()
+        components.histories.begin()
         messages.listen(components)
         components.traverses.begin()
         components.remote_commits.begin()

@@ -21,6 +21,8 @@ MANY_DATABASES: Final = 32
 _CONTROLS: Final = frozenset(
     {
         Control.DB_FREEZE,
+        Control.GET_COPY,
+        Control.SET_HISTORY,
         Control.DB_PULL,
         Control.DB_TRANSACTION_START,
         Control.WIPE_DATABASE,

@@ -75,6 +75,7 @@ class NodeConfig:
 
     wall_offset_s: Wall clock time at the start is the step's `now_s` plus this. New generations follow it.
     databases: The persistent databases found on disk, with what the health database says about them.
+    history: The text of the history file.
     moves_addresses: False ([failover] disabled): takeover runs move no address.
     puts_addresses: False: another program puts the addresses where this cluster decides. The node then
     changes nothing on this host, and ignores which addresses it sees there.
@@ -106,6 +107,7 @@ class NodeConfig:
     watchdog_ms: int = 0
     watchdog_problem: str = ""
     databases: tuple[FoundDatabase, ...] = ()
+    history: str = ""
     public_addresses: tuple[PublicAddress, ...] = ()
     moves_addresses: bool = True
     puts_addresses: bool = True
@@ -255,6 +257,8 @@ class State:
         self.databases: dict[int, Database] = {}
         #: Counter: increased when a database is attached or detached.
         self.attaches = 0
+        #: What this node says about its persistent databases: the text of a `records.rosters.Holding`.
+        self.holding = ""
         #: Counter: increased when this node is banned or stopped, and has to give up its databases.
         self.departures = 0
         self.recovery_started_s: float | None = None

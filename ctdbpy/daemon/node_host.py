@@ -27,6 +27,7 @@ from ctdbpy.daemon.event_socket import event_status
 from ctdbpy.daemon.events import COMPONENT, EventRunner, Order, Outcome, Run
 from ctdbpy.daemon.fences import Fences
 from ctdbpy.daemon.guard import Guard
+from ctdbpy.daemon.history_file import HistoryFile
 from ctdbpy.daemon.key_file import KeyFile
 from ctdbpy.daemon.workers import Workers
 from ctdbpy.errors import ConfigError, StoreError
@@ -57,6 +58,7 @@ class NodeHost:
     addresses: Addresses
     health: Health
     agreement: AgreementFile
+    history: HistoryFile
     events: EventRunner
     notifier: Notifier
     files: ConfigurationFiles
@@ -241,6 +243,18 @@ class NodeHost:
     def keep_agreement(self, keep_id: int, text: str) -> None:
         """Write the nodes' agreement on the quorum to disk."""
         self.spawn(f"keep agreement {keep_id}", self._keep_agreement(keep_id, text))
+
+    def keep_history(self, effect: effects.KeepHistory) -> None:
+        """Write the histories of the persistent databases to disk."""
+        self.spawn(f"keep history {effect.keep_id}", self._in_thread(partial(self.history.write, effect)))
+
+    def list_kept_copies(self, effect: effects.ListKeptCopies) -> None:
+        """Look for kept copies of databases, and perhaps dismiss some."""
+        work = partial(self.history.list_kept, effect)
+        self.spawn(f"list kept copies {effect.list_id}", self._in_thread(work))
+
+    async def _in_thread(self, work: Callable[[], inputs.Input]) -> None:
+        self.step(await asyncio.to_thread(work))
 
     def renew_link(self, effect: effects.RenewLink) -> None:
         """Replace the connection to a node."""

@@ -51,6 +51,7 @@ from ctdbpy.daemon.fencer import Fencer
 from ctdbpy.daemon.fences import Fences
 from ctdbpy.daemon.forks import Forks
 from ctdbpy.daemon.guard import Guard
+from ctdbpy.daemon.history_file import HistoryFile
 from ctdbpy.daemon.key_file import KeyFile
 from ctdbpy.daemon.locks import LockWaiters
 from ctdbpy.daemon.long_waits import LongWaits
@@ -294,7 +295,8 @@ class _Start:
             )
         agreement = AgreementFile(paths.state, self.pnn, configuration.nodes[self.pnn].address)
         watchdog, watchdog_problem = self._watchdog()
-        config = self._node_config(health, agreement.read(), loop.time())
+        history = HistoryFile(paths.persistent, self.pnn)
+        config = replace(self._node_config(health, agreement.read(), loop.time()), history=history.read())
         if watchdog is not None:
             config = replace(config, watchdog_ms=watchdog.timeout_s * 1000)
         node = Node(replace(config, watchdog_problem=watchdog_problem), records)
@@ -402,6 +404,7 @@ class _Start:
             addresses=addresses,
             health=health,
             agreement=agreement,
+            history=history,
             events=events,
             notifier=notifier,
             files=ConfigurationFiles(

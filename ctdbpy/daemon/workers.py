@@ -33,7 +33,9 @@ from ctdbpy.errors import HostError, StoreError
 from ctdbpy.store.jobs import (
     Answer,
     Database,
+    Digest,
     Gather,
+    Keep,
     Kind,
     Merge,
     Plain,
@@ -332,6 +334,10 @@ class Workers:
                 return Merge(job.data, job.pnn)
             case JobKind.SPREAD:
                 return Spread(self._pnn, self._records.lmasters, _U32.unpack(job.data)[0])
+            case JobKind.DIGEST:
+                return Digest(job.data)
+            case JobKind.KEEP:
+                return Keep.unpack(job.data)
             case JobKind.VACUUM_SCAN:
                 return VacuumScan(self._pnn)
             case _:

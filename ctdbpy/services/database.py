@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Before the daemon starts: empties the scripts' state, and checks the database files.
 
-A corrupt persistent file keeps the daemon from starting: the other nodes have the records, and an
-administrator has to decide. A corrupt volatile file would be emptied anyway, so it is renamed and kept for
-later examination.
+The daemon puts a corrupt persistent file aside, and fetches its records from the other nodes. Only a file
+that crashes libtdb has to be moved here, before the daemon opens it. A corrupt volatile file would be emptied
+anyway, so it is renamed and kept for later examination.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from ctdbpy.services.event import Event
 
 #: Limit for all files together. The event has 30 s, and if it fails the daemon ends.
 CHECK_LIMIT_S: Final = 20.0
+_CRASHED: Final = "checking it ended with status"
 _FILE: Final = re.compile(r".+\.tdb\.\d+")
 
 
@@ -57,16 +58,18 @@ def empty_state(event: Event) -> None:
 
 
 def check_files(event: Event) -> None:
-    """Check the database files. Raises ServiceError if a persistent one is corrupt."""
+    """Check the database files. Raises ServiceError if a corrupt one cannot be moved."""
     most = event.number("CTDB_MAX_CORRUPT_DB_BACKUPS", 10)
     paths = configured.paths(event)
     deadline_s = time.monotonic() + CHECK_LIMIT_S
     for path in _files(paths.persistent):
         reason = _why_not_sound(event, path, deadline_s, is_persistent=True)
+        if reason.startswith(_CRASHED):
+            _leave_empty(path)
         if reason:
-            raise ServiceError(
-                f"cannot start with persistent database '{path}': it is corrupt ({reason}); "
-                "restore a backup of it, or move the file away to get its records from the other nodes"
+            event.warnings.append(
+                f"WARNING: persistent database '{path}' is corrupt ({reason}); "
+                "it is put aside, and its records are fetched from the other nodes"
             )
     for path in _files(paths.volatile):
         reason = _why_not_sound(event, path, deadline_s, is_persistent=False)
@@ -107,7 +110,7 @@ def _why_not_sound(event: Event, path: Path, deadline_s: float, *, is_persistent
     _, status = os.waitpid(child, 0)
     if said:
         return said[1:]
-    return f"checking it ended with status {os.waitstatus_to_exitcode(status)}"
+    return f"{_CRASHED} {os.waitstatus_to_exitcode(status)}"
 
 
 def _look(path: Path, write: int, *, is_persistent: bool) -> None:
@@ -127,6 +130,15 @@ def _look(path: Path, write: int, *, is_persistent: bool) -> None:
         os.write(write, said.encode())
     finally:
         os._exit(1)
+
+
+def _leave_empty(path: Path) -> None:
+    """Rename a persistent file. The empty file in its place tells the daemon of the damage."""
+    try:
+        path.rename(f"{path}.corrupted.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z")
+        path.touch(0o600)
+    except OSError as error:
+        raise ServiceError(f"cannot put corrupt '{path}' aside: {error.strerror}") from None
 
 
 def _put_aside(path: Path, most: int) -> Path:

@@ -14,7 +14,9 @@ from ctdbpy.errors import StoreError
 from ctdbpy.store import jobs
 from ctdbpy.store.jobs import (
     Database,
+    Digest,
     Gather,
+    Keep,
     Kind,
     Merge,
     Plain,
@@ -29,6 +31,7 @@ from ctdbpy.store.jobs import (
 from ctdbpy.store.sessions import Session
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S, LockHolder, LockHolders
+from ctdbpy.wire.records import RecBuffer
 
 if TYPE_CHECKING:
     from ctdbpy.sim.node import SimNode
@@ -43,6 +46,7 @@ _WRITES: Final = (
     JobKind.SPREAD,
     JobKind.COMMIT,
     JobKind.WIPE,
+    JobKind.KEEP,
 )
 _TRAVERSE: Final = struct.Struct("=IIB")
 _PULL: Final = struct.Struct("=II")
@@ -80,6 +84,10 @@ class MemoryWorkers:
     def hang(self) -> None:
         """From now on jobs that need the disk do not end."""
         self._hangs = True
+
+    @property
+    def is_disk_full(self) -> bool:
+        return self._is_disk_full
 
     @property
     def is_well(self) -> bool:
@@ -212,8 +220,19 @@ class MemoryWorkers:
                 yield b""
             case JobKind.FETCH:
                 yield self._records.tdb(job.db_id).fetch(job.data) or b""
+            case JobKind.KEEP:
+                yield self._keep(job.db_id, Keep.unpack(job.data)).encode()
             case _:
                 yield from self._perform(session, job)
+
+    def _keep(self, db_id: int, task: Keep) -> str:
+        kept = self._node.local_disk.kept
+        name = f"{task.stem}.{len(kept)}"
+        if task.buffer:
+            kept[name] = {each.key: each.data for each in RecBuffer.unpack(task.buffer).records}
+        else:
+            kept[name] = dict(self.content(db_id))
+        return name
 
     def _perform(self, session: Session, job: StartJob) -> Iterator[bytes]:
         if job.kind is JobKind.COMMIT:
@@ -260,6 +279,8 @@ class MemoryWorkers:
                 return Merge(job.data, job.pnn)
             case JobKind.SPREAD:
                 return Spread(pnn, lmasters, _U32.unpack(job.data)[0])
+            case JobKind.DIGEST:
+                return Digest(job.data)
             case JobKind.VACUUM_SCAN:
                 return VacuumScan(pnn)
             case _:

@@ -24,7 +24,7 @@ from ctdbpy.sim.guards import EVENT_DELAY_S, SimGuard
 from ctdbpy.sim.hosts import SimHost
 from ctdbpy.sim.jobs import MemoryWorkers
 from ctdbpy.sim.node_host import SimNodeHost
-from ctdbpy.sim.records import MemoryRecords
+from ctdbpy.sim.records import LocalDisk, MemoryRecords
 from ctdbpy.sim.watchdogs import SimWatchdog
 from ctdbpy.sim.world import World
 from ctdbpy.store import engine as upcalls
@@ -114,7 +114,7 @@ class SimNode:
         # It has its own random numbers, so that runs without new agreements do not change.
         self.disk_random = Random(f"disk {pnn} of {world.seed}")
         self._tunables = tunables
-        self._disk: dict[str, dict[bytes, bytes]] = {}
+        self.local_disk = LocalDisk()
         #: The agreement on this node's disk: what nodes need in order to serve.
         self.agreement = ""
         self._wake_s: float | None = None
@@ -146,13 +146,14 @@ class SimNode:
         self._daemon_held.clear()
         self._wake_s = self._core_due_s = None
         self.on_client.clear()
-        self.records = MemoryRecords(self.pnn, self._disk)
-        found = tuple(FoundDatabase(name) for name in sorted(self._disk))
+        self.records = MemoryRecords(self.pnn, self.local_disk.databases)
+        found = tuple(FoundDatabase(name) for name in sorted(self.local_disk.databases))
         config = NodeConfig(
             self.pnn,
             self.nodes_file(),
             self._tunables,
             databases=found,
+            history=self.local_disk.history,
             public_addresses=self.public_addresses,
             quorum=self.wanted_quorum,
             agreement=parse_agreement(self.agreement),

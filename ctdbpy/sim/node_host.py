@@ -185,5 +185,21 @@ class SimNodeHost:
         node.host_later(node.disk_random.uniform(*WRITE_S), write)
         node.on_agreement(node)
 
+    def keep_history(self, effect: effects.KeepHistory) -> None:
+        """Write the history file; it is on the disk a moment later, unless that is full."""
+        node = self._node
+
+        def write() -> None:
+            error = "no space left on device" if node.workers.is_disk_full else ""
+            if not error:
+                node.local_disk.history = effect.text
+            self._answer(inputs.HistoryKept(effect.keep_id, error))
+
+        node.host_later(node.disk_random.uniform(*WRITE_S), write)
+
+    def list_kept_copies(self, effect: effects.ListKeptCopies) -> None:
+        """No simulated administrator dismisses a kept copy."""
+        self._answer(inputs.KeptCopiesListed(effect.list_id, tuple(self._node.local_disk.kept)))
+
     def _answer(self, answer: inputs.Input) -> None:
         self._node.later(0.0, lambda: self._node.step(answer))

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass, field
 
 from ctdbpy.core.ports import Busy
 from ctdbpy.store.engine import Engine
@@ -11,6 +12,20 @@ from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag
 
 HASH_SIZE = 101
+
+
+@dataclass(slots=True)
+class LocalDisk:
+    """What survives a crash of a node: its persistent databases by name, and the files beside them."""
+
+    databases: dict[str, dict[bytes, bytes]] = field(default_factory=dict)
+    history: str = ""
+    #: Kept copies, by file name.
+    kept: dict[str, dict[bytes, bytes]] = field(default_factory=dict)
+
+    def snapshot(self) -> LocalDisk:
+        """A copy that later writes do not change."""
+        return LocalDisk(dict(self.databases), self.history, dict(self.kept))
 
 
 class MemoryRecords(Engine):
@@ -86,7 +101,7 @@ class MemoryRecords(Engine):
         """Open a database. A persistent one has the records that were synced before a crash."""
         tdb = Tdb.in_memory(HASH_SIZE)
         if flags & DbFlag.PERSISTENT:
-            for key, value in self._disk.get(name, {}).items():
+            for key, value in self._disk.setdefault(name, {}).items():
                 tdb.store(key, value)
         self.attach_tdb(db_id, flags, tdb)
         self._flags[db_id] = DbFlag(flags)

@@ -12,6 +12,8 @@ Request, native byte order:
     PUSH, UPDATE, MERGE             u32 pnn   u32 n   n × u32 lmasters   rec_buffer
     GATHER                          u32 pnn   u32 with own copy
     SPREAD                          u32 pnn   u32 chunk limit   u32 n   n × u32 lmasters
+    DIGEST                          nothing, or a rec_buffer
+    KEEP                            file name, NUL, then nothing or a rec_buffer
     VACUUM_SCAN                     u32 pnn   u32 chunk limit
     the others                      -
 
@@ -27,6 +29,8 @@ last = 0; the end has last = 1 and carries a text when status is not 0, otherwis
     UPDATE                          -                                u32 number of records stored
     COUNT                           -                                u64 records, u64 records with data
     FREEZE                          -                                `EMPTY_COPY` or nothing
+    DIGEST                          -                                u64 sequence number, u64 digest
+    KEEP                            -                                path of the new file
     FREE_AREAS                      -                                u32 number of free areas
     the others                      -                                -
 
@@ -96,6 +100,8 @@ class Kind(IntEnum):
     SPREAD = 20
     SYNC = 21
     FREE_AREAS = 22
+    DIGEST = 23
+    KEEP = 24
 
 
 @immutable
@@ -218,6 +224,34 @@ class VacuumScan:
 
 
 @immutable
+class Digest:
+    """Calculate the digest of the database as an open transaction has changed it, or of a rec_buffer."""
+
+    kind: ClassVar[Kind] = Kind.DIGEST
+    buffer: bytes = b""
+
+    def pack(self) -> bytes:
+        return self.buffer
+
+
+@immutable
+class Keep:
+    """Write the database as it was before an open transaction, or a rec_buffer, to a kept copy."""
+
+    kind: ClassVar[Kind] = Kind.KEEP
+    stem: str
+    buffer: bytes = b""
+
+    def pack(self) -> bytes:
+        return os.fsencode(self.stem) + b"\0" + self.buffer
+
+    @classmethod
+    def unpack(cls, body: bytes) -> Keep:
+        stem, _, buffer = body.partition(b"\0")
+        return cls(os.fsdecode(stem), buffer)
+
+
+@immutable
 class Plain:
     """A job without parameters; STOP stops the job with the request's id."""
 
@@ -227,7 +261,7 @@ class Plain:
         return b""
 
 
-Task = Traverse | Pull | Push | Update | Gather | Merge | Spread | VacuumScan | Plain
+Task = Traverse | Pull | Push | Update | Gather | Merge | Spread | VacuumScan | Digest | Keep | Plain
 
 _BUFFERS: Final[dict[Kind, type[Push] | type[Update] | type[Merge]]] = {
     each.kind: each for each in (Push, Update, Merge)
@@ -384,6 +418,10 @@ def _unpack_task(kind: Kind, body: bytes) -> Task:
             return Spread(pnn, lmasters, limit)
         case Kind.VACUUM_SCAN:
             return VacuumScan(*_unpack(_SCAN, body))
+        case Kind.DIGEST:
+            return Digest(body)
+        case Kind.KEEP:
+            return Keep.unpack(body)
         case _:
             return Plain(kind)
 

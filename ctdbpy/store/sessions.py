@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import errno
+import os
 from collections.abc import Generator, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Final
@@ -11,9 +12,12 @@ from typing import Final
 from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk, jobs
 from ctdbpy.store.chains import are_empty, chain_starts
+from ctdbpy.store.digests import add_records
 from ctdbpy.store.jobs import Database, Kind, Task
+from ctdbpy.store.kept_copies import keep_file, keep_records
 from ctdbpy.store.merge import Merge
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.wire.histories import Content
 from ctdbpy.wire.records import EMPTY_COPY
 
 #: All clients of a database wait while a file is repacked: two seconds for 150,000 records.
@@ -42,6 +46,9 @@ class Session:
         # Content of a TDB in memory before its transaction. libtdb has no transactions for these.
         self._before: dict[bytes, bytes] = {}
         self._merge: Merge | None = None
+        # Sequence number and digest of what the open transaction has stored since it wiped the database.
+        # That saves reading the records again, which is slow within a transaction.
+        self._stored: tuple[int, int] | None = None
 
     @property
     def before(self) -> dict[bytes, bytes] | None:
@@ -102,8 +109,24 @@ class Session:
                     lmasters=task.lmasters,
                 )
                 return jobs.pack_count(stored)
+            case jobs.Digest():
+                return Content(*self._digest(task.buffer)).pack()
+            case jobs.Keep(stem, buffer):
+                if buffer:
+                    return os.fsencode(keep_records(self.tdb, stem, buffer, self.database.db_id))
+                return os.fsencode(keep_file(self.tdb, stem))
             case jobs.Plain():
                 return self._plain(task.kind)
+
+    def _digest(self, buffer: bytes) -> tuple[int, int]:
+        if buffer:
+            return add_records(buffer)
+        if self.in_transaction and self._stored is not None:
+            return self._stored
+        found = (0, 0)
+        for part in self._walk(bulk.pull(self.tdb, db_id=self.database.db_id)):
+            found = add_records(part, *found)
+        return found
 
     def _gather(self, task: jobs.Gather) -> int:
         self._merge = merge = Merge(self.database.db_id, self.database.is_volatile, self.tdb.hash_size)
@@ -129,6 +152,8 @@ class Session:
 
     def _push(self, task: jobs.Push) -> tuple[int, list[bytes]]:
         self._start()
+        if self._stored is not None:
+            self._stored = add_records(task.buffer, *self._stored)
         return bulk.push(
             self.tdb,
             task.buffer,
@@ -170,6 +195,7 @@ class Session:
                 if not are_empty(self._chain_starts()):
                     self._start()
                     self.tdb.wipe_all()
+                self._stored = None if self.database.is_volatile else (0, 0)
             case Kind.CHECK:
                 with self._marked():
                     self.tdb.check()
@@ -201,6 +227,7 @@ class Session:
         if self.tdb.is_in_memory:
             self._before = dict(self.tdb.traverse())
         self.in_transaction = True
+        self._stored = None
 
     def _start(self) -> None:
         if not (self._is_started or self.tdb.is_in_memory):

@@ -31,6 +31,7 @@ from ctdbpy.wire.codecs import (
     Text,
 )
 from ctdbpy.wire.fences import FenceStates, Silences
+from ctdbpy.wire.histories import Copy, DbHistory
 from ctdbpy.wire.opcodes import Control
 from ctdbpy.wire.sites import Reclaim, RemoteCopies
 from ctdbpy.wire.structures import (
@@ -285,6 +286,11 @@ _SPECS: Final = (
     _live(Control.GET_LEFT_GENERATIONS, Nothing, DbGenerations, "ours; of a stopped node's old copies"),
     _live(Control.KEEP_EMPTY, TransDb, Nothing, "ours; an empty copy gets this generation"),
     _live(Control.PULL_LEFT_COPY, PullDbExt, U32, "ours; DB_PULL of a stopped node's old copy"),
+    _live(Control.GET_COPY, U32, Copy, "ours; content and history of a frozen database"),
+    _live(Control.SET_HISTORY, DbHistory, Nothing, "ours; the history of the open transaction's records"),
+    _live(Control.ACCEPT_STALE, Nothing, Nothing, "ours; the leader stops waiting for newer databases"),
+    _live(Control.GET_KEPT_COPIES, Nothing, Text, "ours; one path on each line"),
+    _live(Control.DISMISS_KEPT_COPIES, Str0, Text, "ours; of a database, or of all; returns those left"),
     _live(Control.GET_KEYS, Nothing, Text, "ours; the key file, only for daemons with secure links"),
     _live(Control.GET_HEARTBEATS, Nothing, Profiles, "ours; which heartbeats are signed, and refused ones"),
     _live(Control.RENEW_LINK, U32, Nothing, "ours; replaces the connection to this node; answers late"),

@@ -22,7 +22,7 @@ def _nothing(*_arguments: object) -> None:
 
 
 def remote_records_are_not_merged(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Rebuild, "_add_remote", _done)
+    patch.setattr(Rebuild, "_add_outside", _done)
 
 
 def a_remote_lease_is_not_waited_for(patch: pytest.MonkeyPatch) -> None:

@@ -354,7 +354,7 @@ def mode(cluster: Cluster, *, database: str, mode: str, node: int | None = None)
 def wipe(cluster: Cluster, *, database: str) -> Stored:
     """Remove all records of a database, on every node."""
     found = databases.find_database(cluster.connection, database)
-    databases.replace_records(cluster, found)
+    databases.replace_records(cluster, found, renumber=True)
     return Stored(f"{found.name} has no records any more")
 
 

@@ -97,8 +97,13 @@ async def _thaw_if_due(components: Components, database: Database, generation: i
     return refuse(f"cannot thaw {database.name!r}: {reason}")
 
 
-def _begin(components: Components, database: Database, transaction: int) -> _Answer:
-    return components.freezes.begin(database, transaction)
+def _begin(components: Components, request: Request, value: TransDb) -> _Answer:
+    by_client = request.client is not None or bool(request.control.client_id)
+
+    def begin(components: Components, database: Database, transaction: int) -> _Answer:
+        return components.freezes.begin(database, transaction, by_client=by_client)
+
+    return _in_transaction(begin)(components, request, value)
 
 
 def _commit(components: Components, database: Database, transaction: int) -> _Answer:
@@ -138,7 +143,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.DB_FREEZE: of_database(_freeze),
     Control.KEEP_EMPTY: _in_transaction(_keep_empty),
     Control.DB_THAW: of_database(_thaw),
-    Control.DB_TRANSACTION_START: _in_transaction(_begin),
+    Control.DB_TRANSACTION_START: _begin,
     Control.DB_TRANSACTION_COMMIT: _in_transaction(_commit),
     Control.DB_TRANSACTION_CANCEL: _of_database(_cancel),
     Control.WIPE_DATABASE: _in_transaction(_wipe),

@@ -14,8 +14,10 @@ from typing import Final
 from ctdbpy.core.effects import JobKind, LogLevel
 from ctdbpy.core.jobs import Jobs, Outcome
 from ctdbpy.core.leader.control_round import ControlRound, Failed, decode_reply
+from ctdbpy.core.leader.sources import has_histories
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.records.commit_numbers import read_number
+from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.requests import Reply
 from ctdbpy.core.routing import DISCONNECTED, Routing
@@ -23,6 +25,7 @@ from ctdbpy.core.state import Database
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import LMASTER_ANY
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.histories import DbHistory
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
 #: Most bytes of commits that a node has not confirmed. Beyond that it is too slow to take part.
@@ -39,12 +42,19 @@ class Forwarding:
     """The commits for one remote node in one generation. They are kept until `send` is called."""
 
     def __init__(
-        self, asking: ControlRound, routing: Routing, jobs: Jobs, commits: RemoteCommits, pnn: int
+        self,
+        asking: ControlRound,
+        routing: Routing,
+        jobs: Jobs,
+        commits: RemoteCommits,
+        histories: Histories,
+        pnn: int,
     ) -> None:
         self._asking = asking
         self._routing = routing
         self._jobs = jobs
         self._commits = commits
+        self._histories = histories
         self._pnn = pnn
         self._generation = asking.state.generation
         self._unsent: list[tuple[Database, bytes]] = []
@@ -88,6 +98,9 @@ class Forwarding:
         outcome = await asking.runner.spawn("read a copy", reading)
         db_id, transaction = U32.pack(database.db_id), TransDb(database.db_id, self._generation).pack()
         steps = [(Control.DB_FREEZE, db_id), (Control.DB_TRANSACTION_START, transaction)]
+        history = self._histories.history(database)
+        if history.epochs and not database.unhealthy and has_histories(asking.state, pnn):
+            steps.append((Control.SET_HISTORY, DbHistory(database.db_id, history).pack()))
         if outcome is not None:
             if not outcome.is_good:
                 raise Failed(f"cannot read {database.name!r}: {outcome.error}")

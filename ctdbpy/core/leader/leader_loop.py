@@ -214,6 +214,7 @@ class LeaderLoop:
             unfenced=self._fencing.lost(self._serving(nodes)),
             # Only a recovery shows whether ctdbd, which sends no profile, finds the lock held.
             lock_is_unshown=state.lock_is_unshown and state.profiles.keys() >= set(state.main_active()),
+            may_be_stale=bool(self._recovery.stale.why_wait()),
             knows_members=state.has_majority or bool(state.membership.trusted_generations),
         )
 

@@ -8,6 +8,8 @@ Of a volatile database, only copies of the latest generation count. So a node br
 others recovered without it. If a recovery fails after some nodes have committed, their copies are the ones
 that count in the next.
 
+Of any other database, one copy counts: see `sources`.
+
 Many of Samba's volatile databases are empty on all nodes. These only get the new generation.
 
 Source: docs/reference 7.10.
@@ -25,13 +27,17 @@ from ctdbpy.core.leader.control_round import ControlRound, Failed, Step, decode_
 from ctdbpy.core.leader.generations import is_later, latest
 from ctdbpy.core.leader.pulls import MergedRecords, Pull
 from ctdbpy.core.leader.remote_copies import Fetched
+from ctdbpy.core.leader.sources import Sources, has_histories
 from ctdbpy.core.procedures import Runner
+from ctdbpy.core.records.descent import continued, is_empty, knows_replacements
+from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.values import immutable
-from ctdbpy.wire.codecs import U32, U64, Str0
+from ctdbpy.wire.codecs import U32, Str0
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.histories import Content, Copy, DbHistory
 from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
@@ -77,6 +83,7 @@ class Rebuild(ControlRound):
         runner: Runner,
         routing: Routing,
         jobs: Jobs,
+        histories: Histories,
         nodes: list[int],
         generation: int,
         generations: Mapping[int, Mapping[int, int]] = _NO_GENERATIONS,
@@ -86,6 +93,9 @@ class Rebuild(ControlRound):
     ) -> None:
         super().__init__(state, runner, routing, generation, limits)
         self._jobs = jobs
+        self._sources = Sources(self, routing, histories, nodes)
+        #: For the copy of a banned or stopped node that wins: `limits` has too little time for a whole copy.
+        self._patient = ControlRound(state, runner, routing, generation, side=0xFF)
         self._nodes = nodes
         self._others = [pnn for pnn in nodes if pnn != state.pnn]
         self._generation = generation
@@ -118,10 +128,17 @@ class Rebuild(ControlRound):
         transaction = TransDb(wanted.db_id, self._generation).pack()
         await self._attach(wanted)
         frozen = await self.all(self._nodes, Control.DB_FREEZE, number)
-        if not wanted.is_volatile:
+        history: list[Step] = []
+        if wanted.is_volatile:
+            sources = self._fresh(wanted.db_id)
+        else:
             # Nodes report sequence numbers only inside a transaction.
             await self.all(self._nodes, Control.DB_TRANSACTION_START, transaction)
-        sources = await self._sources(wanted)
+            source, copy = await self._source(wanted.db_id)
+            sources = [source]
+            if has_histories(self.state, source):
+                following = continued(copy, self._generation, copy.content, len(self._nodes))
+                history = [(Control.SET_HISTORY, DbHistory(wanted.db_id, following).pack())]
         left = [pnn for pnn, db_ids in self._left.items() if wanted.db_id in db_ids]
         if all(pnn in frozen and frozen[pnn].data == EMPTY_COPY for pnn in (*frozen, *sources, *left)):
             await self.all(self._nodes, Control.KEEP_EMPTY, transaction)
@@ -130,8 +147,9 @@ class Rebuild(ControlRound):
         table, srvid = self._table(wanted, sources), self.new_srvid()
         prepared = [self._prepare(pnn, wanted, table, pnn in sources, srvid) for pnn in self._nodes]
         saved = [self._save(pnn, wanted, table) for pnn in left if pnn not in self._nodes]
-        remote = [self._add_remote(pnn, wanted, table) for pnn in sources if pnn in self._remote]
-        await self.runner.gather("prepare", [table.begun(), *prepared, *saved, *remote])
+        outside = [self._add_outside(pnn, wanted, table) for pnn in sources if pnn not in self._nodes]
+        told = [self.in_order(pnn, history, at_once=True) for pnn in self._sources.ours if history]
+        await self.runner.gather("prepare", [table.begun(), *prepared, *saved, *outside, *told])
         count = await table.spread(self._others, srvid)
         await self._confirm(wanted, count)
         if all(map(self._is_ours, self._nodes)):
@@ -156,44 +174,38 @@ class Rebuild(ControlRound):
         opcode = ATTACH[wanted.flags & KINDS]
         await self.all(lacking, opcode, Str0.pack(name), flags=ControlFlag.ATTACH_RECOVERY)
 
-    async def _sources(self, wanted: DatabaseToRebuild) -> list[int]:
-        """Which nodes' copies count.
-
-        Of volatile databases all copies of the latest generation do, of others only the copy with the highest
-        sequence number.
-        """
-        if wanted.is_volatile:
-            return self._fresh(wanted.db_id)
-        replies = await self.all(self._nodes, Control.GET_DB_SEQNUM, U64.pack(wanted.db_id))
-        seqnums = {
-            pnn: decode_reply(U64, reply, "its sequence number", pnn) for pnn, reply in replies.items()
-        }
-        best = max(self._nodes, key=lambda pnn: (seqnums[pnn], -pnn))
-        is_empty = not seqnums[best]
+    async def _source(self, db_id: int) -> tuple[int, Copy]:
+        """The one node whose copy of a persistent or replicated database counts, and that copy."""
+        best, winner = await self._sources.choose(db_id)
+        is_blank = is_empty(winner)
         for pnn, fetched in self._remote.items():
-            if (copy := fetched.copies.get(wanted.db_id)) is None:
+            if (copy := fetched.copies.get(db_id)) is None:
                 continue
-            ours, theirs = self._latest(self._nodes, wanted.db_id), self._latest([pnn], wanted.db_id)
+            ours, theirs = self._latest(self._nodes, db_id), self._latest([pnn], db_id)
             is_current = theirs != INVALID_GENERATION and not is_later(ours, theirs)
-            if is_current and theirs == self._latest([best], wanted.db_id):
-                self.current.setdefault(pnn, {})[wanted.db_id] = copy.generation
             # Its clients may have seen a commit that only a dead leader had stored.
-            if (is_current or is_empty) and copy.number > seqnums[best] and pnn in self.state.linked:
-                best, seqnums[pnn] = pnn, copy.number
-        return [best]
+            if (is_current or is_blank) and copy.number > winner.content.number and pnn in self.state.linked:
+                ahead = Copy(Content(copy.number))
+                if has_histories(self.state, pnn):
+                    ahead = await self._sources.describe(pnn, db_id)
+                if not ahead.history.epochs or knows_replacements(ahead, winner):
+                    best, winner = pnn, ahead
+            if is_current and theirs == self._latest([best], db_id) and copy.number <= winner.content.number:
+                self.current.setdefault(pnn, {})[db_id] = copy.generation
+        return best, winner
 
     def _latest(self, nodes: list[int], db_id: int) -> int:
         return latest(self._generations.get(pnn, {}).get(db_id, INVALID_GENERATION) for pnn in nodes)
 
-    async def _add_remote(self, pnn: int, wanted: DatabaseToRebuild, table: MergedRecords) -> None:
-        """Get a remote node's copy into the table. Only volatile records are here already."""
+    async def _add_outside(self, pnn: int, wanted: DatabaseToRebuild, table: MergedRecords) -> None:
+        """Get a remote or inactive node's copy into the table. Only volatile records are here already."""
         if wanted.is_volatile:
             for ended in [table.add(pnn, each) for each in self._remote[pnn].buffers[wanted.db_id]]:
                 await table.count(ended, pnn)
             return
-        pull = Pull(self, table, wanted.db_id, pnn)
+        pull = Pull(self._patient, table, wanted.db_id, pnn)
         try:
-            await pull.complete((await self.all([pnn], Control.DB_PULL, pull.request))[pnn])
+            await pull.complete((await self._patient.all([pnn], Control.DB_PULL, pull.request))[pnn])
         finally:
             pull.end()
 

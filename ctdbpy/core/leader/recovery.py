@@ -20,11 +20,13 @@ from ctdbpy.core.leader.generations import following, latest
 from ctdbpy.core.leader.left_copies import LEFT_STEP_S, that_count
 from ctdbpy.core.leader.rebuild import KINDS, DatabaseToRebuild, Rebuild
 from ctdbpy.core.leader.remote_nodes import RemoteNodes
+from ctdbpy.core.leader.stale_copies import StaleCopies
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.members import announce
 from ctdbpy.core.membership.profiles import pass_on
 from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.procedures import Runner
+from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.requests import Reply
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Freeze, Quorum, State
@@ -54,6 +56,8 @@ class Recovery:
         agreeing: Agreeing,
         fitness: Fitness,
         remote: RemoteNodes,
+        histories: Histories,
+        stale: StaleCopies,
     ) -> None:
         self._state = state
         self._runner = runner
@@ -65,6 +69,8 @@ class Recovery:
         self._agreeing = agreeing
         self.fitness = fitness
         self.remote = remote
+        self._histories = histories
+        self.stale = stale
         #: Nodes that have asked for another recovery since this one sent its map.
         self._wanting: set[int] = set()
 
@@ -105,6 +111,7 @@ class Recovery:
             self._runner,
             self._routing,
             self._jobs,
+            self._histories,
             nodes,
             generation,
             worth,
@@ -219,11 +226,18 @@ class Recovery:
         if nodes == [state.pnn] and not state.hearing.was_ever_linked and not is_freezing:
             # This node has been alone since it started. So it owns every record, and there are no other
             # copies to merge. A freeze that still waits for a program needs the timeouts of a rebuild.
-            for database in list(state.databases.values()):
-                state.set_db_generation(database, generation)
-            frozen = [each.db_id for each in state.databases.values() if each.freeze is not Freeze.THAWED]
-            for db_id in frozen:
-                await rebuild.all(nodes, Control.DB_THAW, U32.pack(db_id))
+            # Only a copy that comes from disk needs a rebuild, which begins its next epoch.
+            stored, ready = [], []
+            for database in state.databases.values():
+                if database.is_volatile or self._histories.is_live(database):
+                    state.set_db_generation(database, generation)
+                    ready.append(database)
+                else:
+                    stored.append(DatabaseToRebuild(database.db_id, database.flags, (state.pnn,)))
+            for database in [each for each in ready if each.freeze is not Freeze.THAWED]:
+                await rebuild.all(nodes, Control.DB_THAW, U32.pack(database.db_id))
+            if stored:
+                await self._rebuild_all(rebuild, nodes, stored)
             return
         wanted = _union(await rebuild.all(nodes, Control.GET_DBMAP))
         began_s = state.now_s

@@ -27,6 +27,7 @@ from ctdbpy.core.membership.distances import EXTRA_MAX_S
 from ctdbpy.core.membership.profiles import was_shut_out
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.records.commit_numbers import read_number
+from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.routing import DISCONNECTED, TIMED_OUT, Routing
 from ctdbpy.core.state import Database, State
@@ -76,6 +77,7 @@ class RemoteNodes:
         routing: Routing,
         jobs: Jobs,
         commits: RemoteCommits,
+        histories: Histories,
         taken_in: Callable[[], None],
     ) -> None:
         self._state = state
@@ -83,6 +85,7 @@ class RemoteNodes:
         self._routing = routing
         self._jobs = jobs
         self._commits = commits
+        self._histories = histories
         self._taken_in = taken_in
         self._nodes: dict[int, _Remote] = {}
         #: The generation into which nodes are taken. Invalid until this leader's next recovery is done.
@@ -267,7 +270,9 @@ class RemoteNodes:
         state, asking = self._state, self._asking()
         began_s = state.now_s
         state.sites.leased.add(pnn)
-        forwarding = node.forwarding = Forwarding(asking, self._routing, self._jobs, self._commits, pnn)
+        forwarding = node.forwarding = Forwarding(
+            asking, self._routing, self._jobs, self._commits, self._histories, pnn
+        )
         await self._prepare(asking, pnn, node, forwarding)
         while self._admission is not None and not self._admission.done:
             await self._admission

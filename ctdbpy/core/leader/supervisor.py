@@ -70,6 +70,8 @@ class ClusterView:
     unfenced: tuple[int, ...] = ()
     #: The leader cannot show that its cluster lock is the shared one.
     lock_is_unshown: bool = False
+    #: An absent node may have newer persistent databases than all connected ones.
+    may_be_stale: bool = False
     #: The leader has served without a break, or has heard from a majority which nodes may serve.
     knows_members: bool = True
 
@@ -136,7 +138,7 @@ def next_action(view: ClusterView) -> Action:
         return Wait(wait_s)
     if not reason:
         return Idle()
-    if view.lock_is_unshown:
+    if view.lock_is_unshown or view.may_be_stale:
         return Wait(POLL_S)
     if not view.remotes_are_stopped:
         return StopRemoteNodes(reason)

@@ -23,8 +23,10 @@ from ctdbpy.wire.srvids import SRVID_PROFILES
 EMPTY_COPIES: Final = "empty-copies"
 #: Feature: during a recovery, the node stores commits to the databases that are rebuilt already.
 EARLY_COMMITS: Final = "early-commits"
+#: Feature: the node keeps the histories of its databases.
+HISTORIES: Final = "histories"
 #: What this release can do and older ones cannot, one word each.
-FEATURES: Final = (AGREES, EMPTY_COPIES, EARLY_COMMITS)
+FEATURES: Final = (AGREES, EMPTY_COPIES, EARLY_COMMITS, HISTORIES)
 
 
 def own_profile(state: State) -> Profile:
@@ -51,6 +53,7 @@ def own_profile(state: State) -> Profile:
         links=state.link_states.text,
         keys=" ".join(state.keys),
         watchdog=str(state.config.watchdog_ms or ""),
+        holding=state.holding,
         kernel=state.config.kernel,
         disk=state.disk.state.value if state.disk.state is not None else "",
         **{name: text for name, text in rare.items() if text},
@@ -84,6 +87,7 @@ class NodeProfiles:
             *(state.agreement, state.wanted, state.agreement_waits, state.is_leader, state.leadership.term),
             *(state.lock.view, state.lock.doubt, state.lock.disk, state.failing, state.unfit),
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
+            state.holding,
         )
         if facts != self._facts:
             self._facts = facts

@@ -19,6 +19,7 @@ from ctdbpy.core.effects import DropClient, JobKind
 from ctdbpy.core.jobs import Jobs, Outcome
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.records.commit_numbers import number_after, read_number
+from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.pushes import Pushes
 from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.records.serving import Serving
@@ -52,6 +53,7 @@ class Commits:
         routing: Routing,
         jobs: Jobs,
         pushes: Pushes,
+        histories: Histories,
         remote: RemoteCommits,
         serving: Serving,
         commits_early: Callable[[int], bool],
@@ -62,6 +64,7 @@ class Commits:
         self._routing = routing
         self._jobs = jobs
         self._pushes = pushes
+        self._histories = histories
         self._remote = remote
         self._serving = serving
         self._commits_early = commits_early
@@ -221,6 +224,9 @@ class Commits:
             return refuse(f"cannot update {database.name!r}: {outcome.error}")
         if not outcome.is_good:
             return refuse(f"cannot update {database.name!r}: {outcome.error}", UPDATE_REFUSED)
+        # After a crash, a commit in an epoch that is not on disk would look like one that was never finished.
+        if problem := await self._histories.written(database):
+            return refuse(f"cannot update {database.name!r}: {problem}")
         if database.thaws != thaws:
             # While this update waited, the database was frozen and perhaps restored. Other nodes may have
             # stored the update before that and lost it, so it must not count as done.

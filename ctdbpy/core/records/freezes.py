@@ -18,6 +18,7 @@ from ctdbpy.core.effects import HoldJob, JobKind, LogLevel, SetHealth, Unlisten
 from ctdbpy.core.inputs import SessionLost
 from ctdbpy.core.jobs import Job, Jobs, Outcome
 from ctdbpy.core.procedures import Procedure, Promise, Runner
+from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.holders import Holders
 from ctdbpy.core.requests import OK, Reply, refuse
 from ctdbpy.core.state import Database, Freeze, State
@@ -38,6 +39,8 @@ PACE_GO_ON: Final = b"\0"
 PACE_HOLD_S: Final = 1.0
 #: How long a banned or stopped node waits for its databases to freeze before it offers their copies.
 LEFT_S: Final = 0.15
+#: How long a node that shuts down waits until its history file has the last content of its databases.
+FINISH_S: Final = 1.0
 _NO_HEALTHY_NODES: Final = "NO-HEALTHY-NODES - "
 
 
@@ -54,11 +57,14 @@ class _Push:
 class Freezes:
     """Freezes databases, and works on them while they are frozen."""
 
-    def __init__(self, state: State, runner: Runner, jobs: Jobs, holders: Holders) -> None:
+    def __init__(
+        self, state: State, runner: Runner, jobs: Jobs, holders: Holders, histories: Histories
+    ) -> None:
         self._state = state
         self._runner = runner
         self._jobs = jobs
         self._holders = holders
+        self._histories = histories
         #: By database: the freeze or thaw under way.
         self._changes: dict[int, Procedure[Reply]] = {}
         self._pushes: dict[int, _Push] = {}
@@ -157,6 +163,16 @@ class Freezes:
         frozen = [each for each in self._state.databases.values() if each.freeze is not Freeze.THAWED]
         await self._runner.gather("thaw", [self.thaw(database) for database in frozen])
 
+    async def finish_histories(self) -> None:
+        """Before the daemon ends: freeze the persistent databases, and have their content noted."""
+
+        async def finish() -> None:
+            databases = [each for each in self._state.databases.values() if each.is_persistent]
+            await self._runner.gather("freeze", [self.freeze(each) for each in databases])
+            await self._histories.finish(databases)
+
+        await self._runner.limit(self._runner.spawn("finish histories", finish()), FINISH_S, None)
+
     def session_lost(self, lost: SessionLost) -> None:
         """The worker that kept a database frozen has died, and its locks are gone."""
         database = self._state.databases.get(lost.db_id)
@@ -171,8 +187,10 @@ class Freezes:
 
     # -- transactions ---------------------------------------------------------------------------
 
-    async def begin(self, database: Database, transaction: int) -> Reply:
-        """Begin a transaction on a frozen database. An open one is cancelled first."""
+    async def begin(self, database: Database, transaction: int, *, by_client: bool = False) -> Reply:
+        """Begin a transaction on a frozen database. An open one is cancelled first. Raises StoreError."""
+        # The recovery helper of ctdbd is a client, too.
+        is_replacement = by_client and not self._state.is_recovering
         if not database.is_frozen:
             return refuse(f"cannot begin a transaction on {database.name!r}: it is not frozen")
         if not self._state.is_recovering and transaction != self._state.generation:
@@ -181,6 +199,8 @@ class Freezes:
             )
         if database.transaction is not None:
             await self.cancel(database)
+        if not database.is_volatile:
+            await self._histories.begin_transaction(database, is_replacement=is_replacement)
         outcome = await self._do(JobKind.BEGIN, database)
         if not outcome.is_good:
             return refuse(f"cannot begin a transaction on {database.name!r}: {outcome.error}")
@@ -188,7 +208,16 @@ class Freezes:
         return OK
 
     async def commit(self, database: Database, transaction: int) -> Reply:
-        """Write the transaction's changes to disk. The database then has this generation."""
+        """Write the transaction's changes to disk. The database then has this generation.
+
+        Raises StoreError.
+        """
+        copy = None
+        if not (database.is_volatile or self._cannot(database, transaction)):
+            session = database.session
+            copy = await self._histories.prepare_commit(database, transaction)
+            if database.session != session:
+                return refuse(f"cannot commit on {database.name!r}: it was thawed meanwhile")
         reason = self._cannot(database, transaction)
         if reason:
             return refuse(f"cannot commit on {database.name!r}: {reason}")
@@ -202,7 +231,9 @@ class Freezes:
             return refuse(f"cannot commit on {database.name!r}: {outcome.error}")
         self._state.set_db_generation(database, transaction)
         if database.is_persistent and database.unhealthy:
-            self._mend(database)
+            self._mend(database, is_filled=copy is not None and copy.is_live and bool(copy.content.digest))
+        if copy is not None and (problem := await self._histories.committed(database, copy)):
+            return refuse(f"cannot commit on {database.name!r}: {problem}")
         return OK
 
     def is_empty(self, database: Database) -> bool:
@@ -435,12 +466,12 @@ class Freezes:
             self._state.unlisten(push.srvid)
             self._state.emit(Unlisten(push.srvid))
 
-    def _mend(self, database: Database) -> None:
-        """A recovery has replaced the records. The database is healthy if a healthy node took part.
+    def _mend(self, database: Database, *, is_filled: bool) -> None:
+        """A recovery has replaced the records. The database is healthy if it got any, or a node is healthy.
 
         Otherwise it stays unhealthy, with a reason that says so.
         """
-        if any(node.flags == NodeFlag(0) for node in self._state.nodes):
+        if is_filled or any(node.flags == NodeFlag(0) for node in self._state.nodes):
             database.unhealthy = ""
         elif not database.unhealthy.startswith(_NO_HEALTHY_NODES):
             database.unhealthy = _NO_HEALTHY_NODES + database.unhealthy

@@ -85,7 +85,7 @@ class Cluster:
         """Start a dead node again with its files, and link it with all running nodes."""
         old = self.nodes[pnn]
         config = replace(old.config, agreement=parse_agreement(old.agreement) or old.config.agreement)
-        harness = self.nodes[pnn] = Harness(config, start=False)
+        harness = self.nodes[pnn] = Harness(replace(config, history=old.history), start=False)
         harness.agreement = old.agreement
         harness.now_s = old.now_s
         prepare(harness)

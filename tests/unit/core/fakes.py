@@ -15,7 +15,9 @@ from ctdbpy.core.effects import (
     HoldAnswers,
     JobKind,
     KeepAgreement,
+    KeepHistory,
     Listen,
+    ListKeptCopies,
     PartFromClients,
     PutAddress,
     ReadHomeNodes,
@@ -37,9 +39,11 @@ from ctdbpy.core.inputs import (
     ClientControlArrived,
     ClientGone,
     EventEnded,
+    HistoryKept,
     HomeNodesRead,
     Input,
     JobAnswered,
+    KeptCopiesListed,
     KeysChanged,
     KeysGiven,
     KeysRead,
@@ -54,6 +58,7 @@ from ctdbpy.core.inputs import (
 from ctdbpy.core.node import Node
 from ctdbpy.core.state import NodeConfig, State
 from ctdbpy.errors import ProtocolError
+from ctdbpy.store.digests import add_records
 from ctdbpy.wire.constants import (
     BROADCASTS,
     CURRENT_NODE,
@@ -86,6 +91,8 @@ class Workers:
         self.records = records
         self.failing: set[JobKind] = set()
         self.free_areas = 0
+        #: Kept copies by name.
+        self.kept: dict[str, dict[bytes, bytes]] = {}
         self.seen: list[StartJob] = []
         self._saved: dict[int, dict[bytes, bytes]] = {}
         self._merges: dict[int, FakeMerge] = {}
@@ -155,6 +162,14 @@ class Workers:
                     total += taken[1]
                     stored.update({each.key: each.data for each in RecBuffer.unpack(taken[0]).records})
                 return parts, struct.pack("=I", total), ""
+            case JobKind.DIGEST:
+                records = tuple(RecData(0, key, data) for key, data in stored.items())
+                return [], struct.pack("=QQ", *add_records(job.data or RecBuffer(0, records).pack())), ""
+            case JobKind.KEEP:
+                name, _, buffer = job.data.partition(b"\0")
+                pulled = {each.key: each.data for each in RecBuffer.unpack(buffer).records} if buffer else {}
+                self.kept[name.decode()] = pulled or self._saved[job.session]
+                return [], name, ""
             case JobKind.FETCH:
                 return [], stored.get(job.data, b""), ""
             case JobKind.VACUUM_SCAN:
@@ -195,6 +210,7 @@ class Harness:
         self.nodes_file = NodesRead(0, self.config.nodes)
         #: The agreement on disk, and the error of further writes, "" if they succeed.
         self.agreement = ""
+        self.history = self.config.history
         self.disk_error = ""
         #: The ids in the key file, and whether other nodes may get the keys.
         self.keys: tuple[str, ...] = ()
@@ -388,6 +404,11 @@ class Harness:
                 return [KeysRead(ids), KeysChanged(change_id)]
             case RenewLink(renew_id):
                 return [LinkRenewed(renew_id, "" if self.has_secure_links else "there is no secure link")]
+            case KeepHistory(keep_id, text):
+                self.history = text
+                return [HistoryKept(keep_id)]
+            case ListKeptCopies(list_id):
+                return [KeptCopiesListed(list_id, tuple(self.workers.kept))]
             case KeepAgreement(keep_id, text):
                 if not self.disk_error:
                     self.agreement = text

@@ -59,11 +59,11 @@ def test_persistent_databases_found_at_start_are_attached_without_the_bad_ones()
     harness.records.refused["bad.tdb"] = "it is corrupt"
     harness.begin()
     names = {each.name: each.unhealthy for each in harness.node.state.databases.values()}
-    assert names == {"good.tdb": "", "sick.tdb": "ERROR: check"}
+    assert names == {"good.tdb": "", "sick.tdb": "NO-HEALTHY-NODES - ERROR: check"}
     assert any(
         "bad.tdb" in each.text for each in of_kind(harness.effects, Log) if each.level is LogLevel.ERROR
     )
-    assert [each.name for each in of_kind(harness.effects, SetHealth)] == ["bad.tdb"]
+    assert [each.name for each in of_kind(harness.effects, SetHealth)] == ["bad.tdb", "sick.tdb"]
     assert all(each.generation == FIRST_GENERATION for each in harness.node.state.databases.values())
 
 

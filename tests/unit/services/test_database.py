@@ -75,19 +75,34 @@ def test_intact_databases_are_not_changed(stand: Stand) -> None:
     assert {path: path.read_bytes() for path in stand.directory.glob("*/*.tdb.*")} == before
 
 
-def test_a_corrupt_persistent_database_prevents_the_daemons_start(stand: Stand) -> None:
+def test_a_corrupt_persistent_database_is_left_to_the_daemon_with_a_warning(stand: Stand) -> None:
     path = stand.directory / "persistent" / "one.tdb.0"
     make(path, corrupt=True)
     content = path.read_bytes()
     done = stand.run("00.ctdb", "init")
-    assert done.status == 1
-    assert f"cannot start with persistent database '{path}': it is corrupt (" in done.said
+    assert done.status == 0
+    assert f"WARNING: persistent database '{path}' is corrupt (" in done.said
     assert path.read_bytes() == content
 
 
 def test_a_file_of_another_kind_counts_as_corrupt(stand: Stand) -> None:
     (stand.directory / "persistent" / "one.tdb.0").write_bytes(b"x" * 10_000)
-    assert stand.run("00.ctdb", "init").status == 1
+    assert "is corrupt" in stand.run("00.ctdb", "init").said
+
+
+def test_a_persistent_database_that_crashes_libtdb_is_moved_before_the_daemon_opens_it(
+    stand: Stand, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from ctdbpy.services import database
+    from ctdbpy.services.event import Event
+    from ctdbpy.store.kept_copies import kept_copies
+
+    path = stand.directory / "persistent" / "one.tdb.0"
+    path.write_bytes(b"crashes")
+    monkeypatch.setattr(database, "_look", lambda *_arguments, **_options: os._exit(139))
+    database.check_files(Event.from_environment("init", [], {"CTDB_BASE": str(stand.base)}))
+    assert [each.read_bytes() for each in kept_copies(path.parent)] == [b"crashes"]
+    assert path.read_bytes() == b""
 
 
 def test_corrupt_volatile_databases_are_moved_away_and_the_oldest_deleted(stand: Stand) -> None:

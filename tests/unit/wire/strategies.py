@@ -7,7 +7,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from ctdbpy.wire import codecs, events, packets, sites, structures
+from ctdbpy.wire import codecs, events, histories, packets, sites, structures
 from ctdbpy.wire.codecs import Codec, Structure, StructureCodec
 from ctdbpy.wire.statistics import BUCKETS, HOT_KEYS_MAX
 
@@ -95,7 +95,14 @@ silence = build(structures.Silence, u64, u32, u32)
 _optional_text = st.none() | text
 _script_status = build(events.ScriptStatus, text, timeval, timeval, i32, _optional_text)
 
+content = build(histories.Content, u64, u64)
+history = build(histories.History, u64, u32, tuples_of(build(histories.Epoch, u64, u64, u64, u32)))
+
 STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
+    histories.Content: content,
+    histories.History: history,
+    histories.Copy: build(histories.Copy, content, history, *[st.booleans()] * 4, u32),
+    histories.DbHistory: build(histories.DbHistory, u32, history),
     structures.AddrInfo: build(structures.AddrInfo, sock_addr, u32, text),
     structures.BanState: build(structures.BanState, u32, u32),
     structures.ClientPackets: client_packets,

@@ -114,6 +114,11 @@ def test_our_own_numbers_are_far_from_upstreams() -> None:
         "RESUME": 0x4354002B,
         "PROMOTE": 0x4354002C,
         "RECLAIM": 0x4354002D,
+        "GET_COPY": 0x43540040,
+        "SET_HISTORY": 0x43540041,
+        "ACCEPT_STALE": 0x43540042,
+        "GET_KEPT_COPIES": 0x43540043,
+        "DISMISS_KEPT_COPIES": 0x43540044,
     }
 
 
@@ -173,7 +178,7 @@ def test_sizes_are_checked_only_where_upstream_checks_them() -> None:
         *("SET_TUNABLE", "GET_TUNABLE", "SET_TCP_TICKLE_LIST", "UPDATE_RECORD", "SEND_GRATUITOUS_ARP"),
         *("TRY_DELETE_RECORDS", "ADD_PUBLIC_IP", "DEL_PUBLIC_IP", "REGISTER_NOTIFY", "TRANS3_COMMIT"),
         *("SCHEDULE_FOR_DELETION", "VACUUM_FETCH", "ECHO_DATA", "PUSH_RECORD"),
-        "GET_SCRIPTS",
+        *("GET_SCRIPTS", "SET_HISTORY", "DISMISS_KEPT_COPIES"),
     }
     for name in ("GETVNNMAP", "SHUTDOWN", "REGISTER_SRVID"):
         assert decode_request(Control[name], b"anything") is None

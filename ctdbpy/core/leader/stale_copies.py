@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The leader does not recover while an absent node may have commits that all connected nodes lack.
+
+Source: docs/decisions/024.
+"""
+
+from __future__ import annotations
+
+from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.quorum import Rule
+from ctdbpy.core.records.rosters import awaited, holdings
+from ctdbpy.core.state import State
+
+
+class StaleCopies:
+    """Says whether the leader has to wait for other nodes, and reports that to administrators."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._why = ""
+        self._is_accepted = False
+
+    def why_wait(self) -> str:
+        """Why this leader must not recover now, "" if it may. Ask after all connected nodes have answered."""
+        state = self._state
+        why = ""
+        if state.is_recovering and not (state.membership.trusted_generations or self._is_accepted):
+            # Nodes that an administrator has deleted from the files are not waited for.
+            rule = state.agreement.rule
+            counted = tuple(pnn for pnn in rule.members if pnn in state.wanted.voters)
+            if absent := awaited(Rule(rule.quorum, counted), holdings(state)):
+                nodes = f"node{'s' if len(absent) > 1 else ''} {', '.join(map(str, absent))}"
+                why = f"the persistent databases may be stale: waiting for {nodes}, which may have newer ones"
+        self._report(why)
+        return why
+
+    def accept(self, asked_by: str) -> str:
+        """An administrator lets the cluster serve with the copies that it has. Returns why not, or ""."""
+        if not self._why:
+            return f"node {self._state.pnn} does not wait for newer databases"
+        self._is_accepted = True
+        self._state.log(LogLevel.WARNING, f"going on with databases that may be stale: {asked_by}")
+        self._report("")
+        return ""
+
+    def settle(self) -> None:
+        """Forget the wait and the administrator's word when this node serves. Only a leader waits."""
+        state = self._state
+        self._is_accepted &= state.is_recovering
+        if self._why and not (state.is_leader and state.is_recovering):
+            self._report("")
+
+    def _report(self, why: str) -> None:
+        if why != self._why:
+            self._why = why
+            self._state.trouble("stale databases", why)
+            if why:
+                self._state.log(LogLevel.WARNING, f"{why}; to go on without, run 'ctdbctl db accept-stale'")

@@ -1,0 +1,203 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Compares copies of a persistent or replicated database by their histories, and chooses one.
+
+This module only calculates. `histories` keeps a node's histories, `leader.sources` asks the nodes for theirs.
+
+Source: docs/decisions/024.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from enum import Enum
+from hashlib import blake2b
+from typing import Final
+
+from ctdbpy.wire.histories import FINAL, REPLACED, SEALED, VERIFIED, Content, Copy, Epoch, History
+
+#: A longer history drops an old epoch, if possible one without commits.
+EPOCHS_MAX: Final = 128
+
+
+class Relation(Enum):
+    """What one copy is to another.
+
+    SAME        both have the same acknowledged commits
+    ANCESTOR    the other copy has all of them, and more
+    DESCENDANT  this copy has all of the other's, and more
+    DIVERGED    they have a common past, and each has changed since
+    FOREIGN     they were created apart
+    EMPTY       this copy has no record, and not because of a wipe
+    UNKNOWN     they differ, and their histories do not say how
+    """
+
+    SAME = "same"
+    ANCESTOR = "ancestor"
+    DESCENDANT = "descendant"
+    DIVERGED = "diverged"
+    FOREIGN = "foreign"
+    EMPTY = "empty"
+    UNKNOWN = "unknown"
+
+    @property
+    def is_loss(self) -> bool:
+        """True if commits may be lost when the other copy replaces this one."""
+        return self not in (Relation.SAME, Relation.ANCESTOR, Relation.EMPTY)
+
+
+def compare(one: Copy, other: Copy) -> Relation:
+    """What `one` is to `other`."""
+    if is_empty(one):
+        return Relation.EMPTY
+    if is_empty(other):
+        return Relation.DESCENDANT
+    fork = _last_common(one.history, other.history)
+    is_covered, covers = _covers(other, one, fork), _covers(one, other, fork)
+    if is_covered != covers:
+        return Relation.ANCESTOR if is_covered else Relation.DESCENDANT
+    if one.content == other.content:
+        return Relation.SAME
+    if covers:
+        # They differ only by commits that were never acknowledged.
+        ours, theirs = (_progress(each, fork) for each in (one, other))
+        if ours == theirs:
+            return Relation.SAME
+        return Relation.ANCESTOR if ours < theirs else Relation.DESCENDANT
+    if fork:
+        return Relation.DIVERGED
+    origins = {one.history.origin, other.history.origin}
+    return Relation.FOREIGN if len(origins) == 2 and all(origins) else Relation.UNKNOWN
+
+
+def choose(copies: Mapping[int, Copy]) -> int:
+    """The node whose copy all nodes get: the one of the highest rank, or a descendant of that."""
+    ranked = sorted(copies, key=lambda pnn: (_rank(copies[pnn], copies), -pnn), reverse=True)
+    best = ranked.pop(0)
+    while heirs := [pnn for pnn in ranked if compare(copies[pnn], copies[best]) is Relation.DESCENDANT]:
+        best = heirs[0]
+        ranked.remove(best)
+    return best
+
+
+def is_empty(copy: Copy) -> bool:
+    """True if the copy has no record, and no administrator has wiped it."""
+    return copy.content == Content() and not any(each.flags & REPLACED for each in copy.history.epochs)
+
+
+def knows_replacements(copy: Copy, other: Copy) -> bool:
+    """True if `other` was not restored or wiped after the two copies parted."""
+    fork = _last_common(copy.history, other.history)
+    return not any(each.flags & REPLACED for each in _after(other.history, fork))
+
+
+def fitted(history: History, content: Content) -> History:
+    """A history from disk, without its epochs if commits cannot have led from them to this content.
+
+    That is so if the file was replaced, or if a daemon that keeps no history has changed it.
+    """
+    if not history.epochs:
+        return history
+    last = history.epochs[-1]
+    if content.digest == last.digest or (content.number > last.number and not last.flags & FINAL):
+        return history
+    return replace(history, epochs=())
+
+
+def continued(copy: Copy, generation: int, content: Content, width: int, flags: int = 0) -> History:
+    """The history of `copy` with a new epoch, which begins with `content`.
+
+    All nodes that are given the same generation and content calculate the same id for the epoch.
+    """
+    history = copy.history
+    # Several restores can take place in one generation.
+    before = history.epochs[-1].epoch_id if history.epochs and flags & REPLACED else 0
+    epoch_id = _hash(generation, content.digest, before)
+    ended = _exit(copy, history.epochs[-1].epoch_id) if history.epochs else None
+    # Without a history, the content still identifies nodes that have left with it.
+    ended = ended or Epoch(_hash(epoch_id), copy.content.number, copy.content.digest)
+    epochs = [*history.epochs[:-1], ended, Epoch(epoch_id, content.number, content.digest, flags)]
+    if len(epochs) > EPOCHS_MAX:
+        idle = (
+            at
+            for at in range(1, EPOCHS_MAX // 2)
+            if epochs[at].digest == epochs[at - 1].digest and not epochs[at].flags & REPLACED
+        )
+        del epochs[next(idle, 0)]
+    return History(history.origin or epoch_id, max(history.width, width), tuple(epochs))
+
+
+def finished(history: History, content: Content) -> History:
+    """The history of a copy that has this content when its daemon ends."""
+    if not history.epochs:
+        return history
+    last = history.epochs[-1]
+    final = Epoch(last.epoch_id, content.number, content.digest, last.flags | FINAL)
+    return replace(history, epochs=(*history.epochs[:-1], final))
+
+
+def _covers(copy: Copy, other: Copy, fork: int) -> bool:
+    """True if `copy` has passed through every acknowledged commit of `other`. fork: `_last_common`."""
+    later = _after(other.history, fork)
+    if any(each.flags & REPLACED for each in later):
+        return False
+    ours, theirs = _exit(copy, fork), _exit(other, fork)
+    if ours is not None and theirs is not None and theirs.digest == other.content.digest:
+        # `other` has not changed since it left the common epoch. Within an epoch, commits are in one order.
+        ahead = ours.number - theirs.number
+        # A node that dies during a commit may be one commit behind the others, or ahead of them.
+        if ours.digest == theirs.digest or ahead == 1 or (ahead > 0 and ours.flags & VERIFIED):
+            return True
+        if ours.flags & SEALED and not later and (ahead >= -1 or other.is_live):
+            return True
+    # `other` may have got its content without the history, from a recovery of which it knows nothing.
+    passed = _after(copy.history, fork)
+    return bool(passed) and any(each and each.digest == other.content.digest for each in (ours, *passed))
+
+
+def _exit(copy: Copy, epoch_id: int) -> Epoch | None:
+    """How the copy has left an epoch, or would leave it now. None if it was never in it."""
+    epochs = copy.history.epochs
+    if not epochs or epochs[-1].epoch_id != epoch_id:
+        return next((each for each in reversed(epochs) if each.epoch_id == epoch_id), None)
+    flags = epochs[-1].flags & REPLACED | SEALED * copy.is_complete
+    if copy.is_live or copy.content.digest == epochs[-1].digest:
+        flags |= VERIFIED
+    return Epoch(epoch_id, copy.content.number, copy.content.digest, flags)
+
+
+def _last_common(one: History, other: History) -> int:
+    """The id of the last epoch that both have, 0 if there is none."""
+    if one.epochs and other.epochs and one.epochs[-1].epoch_id == other.epochs[-1].epoch_id:
+        return one.epochs[-1].epoch_id
+    known = {each.epoch_id for each in other.epochs}
+    return next((each.epoch_id for each in reversed(one.epochs) if each.epoch_id in known), 0)
+
+
+def _after(history: History, epoch_id: int) -> tuple[Epoch, ...]:
+    """The epochs that follow this one; all if it is not among them."""
+    for at in range(len(history.epochs), 0, -1):
+        if history.epochs[at - 1].epoch_id == epoch_id:
+            return history.epochs[at:]
+    return history.epochs
+
+
+def _progress(copy: Copy, fork: int) -> tuple[bool, bool, int]:
+    return bool(_after(copy.history, fork)), copy.is_live, copy.content.number
+
+
+def _rank(copy: Copy, copies: Mapping[int, Copy]) -> tuple[int, ...]:
+    """Orders copies of which none descends from another. The members' copy comes before a joiner's."""
+    last = (copy.content.number, len(copy.history.epochs))
+    if any(not each.history.epochs and not is_empty(each) for each in copies.values()):
+        # Nothing says what a copy without a history has been through, so the number decides, as upstream.
+        return (not is_empty(copy), copy.is_unbroken, *last)
+    kin = sum(each.history.origin == copy.history.origin for each in copies.values())
+    served = [each.generation for each in copies.values() if each.has_served]
+    # Generations wrap around: count those that this one is not behind.
+    lead = sum((copy.generation - each) % (1 << 32) < 1 << 31 for each in served) * copy.has_served
+    return (not is_empty(copy), copy.is_unbroken, copy.has_served, kin, copy.history.width, lead, *last)
+
+
+def _hash(*numbers: int) -> int:
+    return int.from_bytes(blake2b(repr(numbers).encode(), digest_size=8).digest(), "little") or 1

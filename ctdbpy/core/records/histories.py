@@ -1,0 +1,364 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""This node's histories and roster. It keeps each copy that is about to lose commits as a file.
+
+A TDB file is written first, the history file afterwards. So after a crash a history may be older than its
+copy, but it never claims what the copy lacks. Recoveries do not wait for the history file. A commit waits
+only if the file does not have the present epoch yet.
+
+Source: docs/decisions/024.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from ctdbpy.core.effects import JobKind, KeepHistory, ListKeptCopies, LogLevel
+from ctdbpy.core.inputs import HistoryKept, KeptCopiesListed
+from ctdbpy.core.jobs import Jobs
+from ctdbpy.core.procedures import Pending, Procedure, Promise, Runner
+from ctdbpy.core.records.descent import Relation, compare, continued, finished, fitted
+from ctdbpy.core.records.rosters import Holding, Roster, Standing, following, holdings, newest, parse_roster
+from ctdbpy.core.state import Database, State
+from ctdbpy.errors import ProtocolError, StoreError
+from ctdbpy.wire.codecs import Str0
+from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag
+from ctdbpy.wire.histories import REPLACED, Content, Copy, History
+
+#: After a failed write, the history file is written again after this time.
+AGAIN_S: Final = 10.0
+#: `status` names at most this many kept files of a node.
+_NAMED_MAX: Final = 3
+
+
+@dataclass(slots=True)
+class _Entry:
+    """What this node knows about its copy of one database. The flags are those of `Copy`."""
+
+    history: History
+    is_live: bool = False
+    is_complete: bool = False
+    #: The freeze in which the copy was last read, and what it held.
+    session: int = 0
+    content: Content = field(default_factory=Content)
+    #: Of the open transaction: it is a restore or a wipe; the history that the leader has sent for it.
+    is_replacement: bool = False
+    announced: History | None = None
+
+
+class Histories:
+    """The histories of this node's persistent and replicated databases, its roster, and its kept copies."""
+
+    def __init__(self, state: State, runner: Runner, jobs: Jobs) -> None:
+        self._state = state
+        self._runner = runner
+        self._jobs = jobs
+        self._entries: dict[str, _Entry] = {}
+        self._missing: dict[str, History] = {}
+        self._holding = Holding()
+        self._has_served = False
+        #: The last generation in which this node has served.
+        self._served = INVALID_GENERATION
+        self._seen = (0, 0)
+        #: The file lacks a change that no write has been started for.
+        self._is_changed = False
+        self._writing: Procedure[str] | None = None
+        #: The write that adds joining nodes to the roster.
+        self._noting: Procedure[str] | None = None
+        self._again_s = 0.0
+        self._writes: Pending[str] = Pending()
+        self._listings: Pending[KeptCopiesListed] = Pending()
+        #: Database ids and digests of the copies that were kept since this node last served.
+        self._kept: set[tuple[int, int]] = set()
+
+    def begin(self) -> None:
+        """Read the history file, after the databases on disk have been attached."""
+        state = self._state
+        roster, stored = _parse(state.config.history)
+        sound = {each.name for each in state.databases.values() if not each.unhealthy}
+        self._entries = {name: _Entry(history) for name, history in stored.items() if name in sound}
+        # Only files with such names are found at the start.
+        is_lacking = any(name.endswith(".tdb") for name in stored.keys() - sound)
+        if is_lacking or len(sound) < len(state.databases) or not (roster or sound):
+            self._hold(Standing.LACKING, roster)
+        else:
+            self._hold(Standing.STORED if roster else Standing.UNKNOWN, roster)
+        # The names stay in the file until a recovery has brought these databases back.
+        self._missing = {name: History() for name in stored.keys() - sound}
+        self.list_kept()
+
+    def settle(self) -> None:
+        """Give new databases a history, follow the members, and have changes written."""
+        state = self._state
+        if self._seen != (state.attaches, state.profile_changes):
+            self._seen = (state.attaches, state.profile_changes)
+            self._begin_new_ones()
+            self._witness()
+        if state.is_recovering:
+            self._note_joining()
+            if self._holding.standing is Standing.RUNNING and state.own.flags & NodeFlag.STOPPED:
+                self._hold(Standing.STORED, self._holding.roster)
+            return
+        if self._served != state.generation:
+            self._serves()
+        if self._is_changed and state.now_s >= self._again_s:
+            self._write()
+
+    def is_live(self, database: Database) -> bool:
+        """True if the copy's epoch has begun since this daemon started."""
+        return self._entry(database).is_live
+
+    def history(self, database: Database) -> History:
+        return self._entry(database).history
+
+    # -- a frozen database ----------------------------------------------------------------------
+
+    async def describe(self, database: Database) -> Copy:
+        """This node's copy, without the changes of an open transaction. Raises StoreError."""
+        state, entry = self._state, self._entry(database)
+        if not database.is_frozen:
+            raise StoreError(f"cannot read {database.name!r}: it is not frozen")
+        if entry.session != (session := database.session):
+            entry.content = await self.read_content(database)
+            entry.session = session
+        return Copy(
+            entry.content,
+            entry.history if entry.is_live else fitted(entry.history, entry.content),
+            entry.is_live,
+            entry.is_complete,
+            is_unbroken=bool(state.membership.trusted_generations) and not state.is_inactive,
+            has_served=self._has_served,
+            generation=self._served,
+        )
+
+    async def read_content(self, database: Database, records: bytes = b"") -> Content:
+        """What the copy holds with the changes of an open transaction. Raises StoreError.
+
+        records: a rec_buffer to read instead.
+        """
+        job = self._jobs.start(JobKind.DIGEST, database.db_id, records, session=database.session)
+        outcome = await job.ended
+        if not outcome.is_good:
+            raise StoreError(f"cannot read {database.name!r}: {outcome.error}")
+        return Content.unpack(outcome.data)
+
+    async def begin_transaction(self, database: Database, *, is_replacement: bool) -> None:
+        """Note the content before a transaction begins. Raises StoreError."""
+        await self.describe(database)
+        entry = self._entry(database)
+        entry.is_replacement, entry.announced = is_replacement, None
+
+    def announce(self, database: Database, history: History) -> None:
+        """The leader says which history the records of the open transaction have."""
+        self._entry(database).announced = history
+
+    async def prepare_commit(self, database: Database, generation: int) -> Copy:
+        """Return the copy that the open transaction makes. Keep the present one if it would lose commits.
+
+        Raises StoreError.
+        """
+        state, entry = self._state, self._entry(database)
+        own, content = await self.describe(database), await self.read_content(database)
+        if self._noting is not None:
+            # The write began with the recovery. If it fails, that is reported, and the recovery goes on.
+            await self._noting
+        width = len(state.membership.members)
+        if entry.is_replacement:
+            return Copy(content, continued(own, generation, content, width, REPLACED))
+        coming = Copy(content, entry.announced or History(), is_live=True)
+        relation = compare(own, coming)
+        if entry.announced is None and self._seems_outdated(own, content):
+            relation = Relation.ANCESTOR
+        if relation.is_loss:
+            await self.keep(database, state.pnn, own.content, relation)
+        if entry.announced is not None:
+            return coming
+        past = Copy(content) if relation.is_loss or relation is Relation.EMPTY else own
+        return Copy(content, continued(past, generation, content, width))
+
+    async def committed(self, database: Database, copy: Copy) -> str:
+        """The transaction has made the copy that `prepare_commit` returned. Returns an error text, or ""."""
+        entry = self._entry(database)
+        entry.content = copy.content
+        self._begin_epoch(database, copy.history)
+        # Without the history on disk, a copy from before the restore could win after a power cut.
+        return await self.written(database) if entry.is_replacement else ""
+
+    async def finish(self, databases: Sequence[Database]) -> None:
+        """Before the daemon ends: store what these frozen databases hold, to notice later changes."""
+        for database in databases:
+            entry = self._entry(database)
+            if entry.is_live:
+                with suppress(StoreError):
+                    content = (await self.describe(database)).content
+                    entry.history, self._is_changed = finished(entry.history, content), True
+        await self._flush()
+
+    def _seems_outdated(self, own: Copy, content: Content) -> bool:
+        """Whether a copy is merely older than one that comes without a history: a guess by the numbers."""
+        ahead, roster = content.number - own.content.number, self._holding.roster
+        others = self._state.membership.members - {self._state.pnn}
+        if own.is_live and abs(ahead) == 1 and own.is_unbroken:
+            return True
+        return ahead > 0 and not own.is_unbroken and (roster is None or bool(roster.members & others))
+
+    # -- kept copies ----------------------------------------------------------------------------
+
+    async def keep(
+        self, database: Database, pnn: int, content: Content, relation: Relation, records: bytes = b""
+    ) -> None:
+        """Write a copy that loses to a file of its own. Raises StoreError.
+
+        records: the copy of node `pnn` as a rec_buffer, if that is not this node.
+        """
+        if not database.is_persistent or (database.db_id, content.digest) in self._kept:
+            return
+        word = "diverged" if relation is Relation.DESCENDANT else relation.value
+        data = Str0.pack(f"{database.name}.{pnn}.{word}") + records
+        outcome = await self._jobs.start(JobKind.KEEP, database.db_id, data, session=database.session).ended
+        if not outcome.is_good:
+            raise StoreError(f"cannot keep the copy of {database.name!r} that loses: {outcome.error}")
+        self._kept.add((database.db_id, content.digest))
+        self._state.log(
+            LogLevel.ERROR,
+            f"the copy of {database.name!r} on node {pnn} ({word}, {content.number} commits) is replaced, "
+            f"and its changes may be missing; it is kept as '{Str0.unpack(outcome.data)}'",
+        )
+        self.list_kept()
+
+    def list_kept(self, dismiss: str | None = None) -> Promise[KeptCopiesListed]:
+        """Look for kept copies. dismiss: first dismiss those of this database; "" means all."""
+        list_id, promise = self._listings.new()
+        self._state.emit(ListKeptCopies(list_id, dismiss))
+        return promise
+
+    def listed(self, listed: KeptCopiesListed) -> None:
+        """Report the kept copies until an administrator dismisses them."""
+        names = [path.rpartition("/")[2] for path in listed.paths]
+        more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
+        named = ", ".join(names[:_NAMED_MAX]) + more
+        text = f"changes may be missing from databases; replaced copies are kept: {named}"
+        self._state.trouble("kept copies", text if names else "")
+        self._listings.resolve(listed.list_id, listed)
+
+    # -- the history file -----------------------------------------------------------------------
+
+    async def written(self, database: Database) -> str:
+        """Wait until the database's history is on disk. Returns why it is not, or ""."""
+        return await self._flush() if database.is_persistent else ""
+
+    def kept(self, kept: HistoryKept) -> None:
+        """The history file was written, or could not be."""
+        self._writes.resolve(kept.keep_id, kept.error)
+
+    async def _flush(self) -> str:
+        writing = self._write() if self._is_changed else self._writing
+        if writing is None or writing.done:
+            return ""
+        waiting: Promise[str] = Promise()
+        writing.when_done(lambda: waiting.resolve(writing.result()))
+        late = "writing the history file takes longer than ControlTimeout"
+        return await self._runner.limit(waiting, self._state.tunables.control_timeout, late)
+
+    def _write(self) -> Procedure[str]:
+        self._is_changed = False
+        self._writing = self._runner.spawn("write the history", self._write_after(self._writing))
+        return self._writing
+
+    async def _write_after(self, before: Procedure[str] | None) -> str:
+        state = self._state
+        if before is not None:
+            await before
+        persistent = (each for each in state.databases.values() if each.is_persistent)
+        histories = {each.name: self.history(each) for each in persistent if self.history(each).origin}
+        keep_id, promise = self._writes.new()
+        state.emit(KeepHistory(keep_id, history_text(self._holding.roster, self._missing | histories)))
+        error = await promise
+        if error:
+            self._is_changed, self._again_s = True, state.now_s + AGAIN_S
+            error = f"cannot write the history file: {error}"
+        state.trouble("history file", error)
+        return error
+
+    # -- in detail ------------------------------------------------------------------------------
+
+    def _entry(self, database: Database) -> _Entry:
+        if database.name not in self._entries:
+            self._entries[database.name] = _Entry(History())
+        return self._entries[database.name]
+
+    def _begin_epoch(self, database: Database, history: History) -> None:
+        state, entry = self._state, self._entry(database)
+        entry.history, entry.is_live = history, True
+        entry.is_complete = state.pnn in state.lmasters
+        self._is_changed |= database.is_persistent
+
+    def _begin_new_ones(self) -> None:
+        """A database that is created while nodes serve gets the same first epoch on all of them."""
+        state = self._state
+        for database in state.databases.values():
+            if not (
+                database.is_volatile or database.generation == INVALID_GENERATION or self.is_live(database)
+            ):
+                width = len(state.membership.members)
+                self._begin_epoch(database, continued(Copy(), database.generation, Content(), width))
+
+    def _serves(self) -> None:
+        """A recovery has ended on this node."""
+        state = self._state
+        self._served, self._has_served = state.generation, True
+        self._is_changed |= bool(self._missing)
+        self._missing = {}
+        self._kept.clear()
+        members = state.membership.members - state.sites.remote or {state.pnn}
+        self._hold(Standing.RUNNING, following(holdings(state), members, state.generation))
+
+    def _note_joining(self) -> None:
+        """A node that joins may serve on if this one dies before the next roster is on its disk."""
+        state, roster = self._state, self._holding.roster
+        if roster is None or not state.membership.map_is_new:
+            return
+        if new := state.membership.members - roster.members - roster.joining - {state.pnn}:
+            self._hold(self._holding.standing, replace(roster, joining=roster.joining | new))
+            self._noting = self._write()
+
+    def _witness(self) -> None:
+        """Store a roster that leaves this node out. After a power cut, it tells who has the last commits."""
+        state, own = self._state, self._holding
+        if not state.is_recovering or state.own.is_remote:
+            return
+        last = newest(holdings(state))
+        if last is None or state.pnn in last.members:
+            return
+        if own.roster is None or (own.roster.cluster == last.cluster and own.roster.serial < last.serial):
+            self._hold(own.standing, last)
+            self._write()
+
+    def _hold(self, standing: Standing, roster: Roster | None) -> None:
+        self._is_changed |= self._has_served and roster != self._holding.roster
+        self._holding = Holding(standing, roster)
+        self._state.holding = self._holding.text
+
+
+def history_text(roster: Roster | None, histories: dict[str, History]) -> str:
+    """The history file: a line for the roster, and one for each database. Unknown lines are skipped."""
+    lines = [f"roster {roster.text}"] if roster else []
+    lines += [
+        f"database {each.pack().hex()} {name}" for name, each in histories.items() if name.isprintable()
+    ]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _parse(text: str) -> tuple[Roster | None, dict[str, History]]:
+    roster, histories = None, {}
+    for line in text.split("\n"):
+        word, _, rest = line.partition(" ")
+        if word == "roster":
+            roster = parse_roster(rest)
+        elif word == "database":
+            packed, _, name = rest.partition(" ")
+            with suppress(ValueError, ProtocolError):
+                histories[name] = History.unpack(bytes.fromhex(packed))
+    return roster, histories

@@ -1,0 +1,154 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Which nodes served last, and whether the connected nodes can show that they have every commit.
+
+This module only calculates. `histories` keeps a node's roster, `leader.stale_copies` lets the leader wait.
+
+Source: docs/decisions/024.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from enum import Enum
+from functools import lru_cache
+
+from ctdbpy.core.quorum import Quorum, Rule
+from ctdbpy.core.state import State
+from ctdbpy.values import immutable
+
+
+@immutable
+class Roster:
+    """The members of the last recovery that a node knows of. It need not be among them.
+
+    cluster: the generation of the cluster's first recovery. serial: grows when the members change.
+    joining: nodes with which this one has begun a later recovery. They may have gone on without it.
+    """
+
+    cluster: int
+    serial: int
+    members: frozenset[int]
+    joining: frozenset[int] = frozenset()
+
+    @property
+    def text(self) -> str:
+        """The text that is stored and sent, such as `81723 7 0-2,4`, or `81723 7 0 1` while node 1 joins."""
+        rules = (Rule(Quorum.NONE, tuple(sorted(each))) for each in (self.members, self.joining) if each)
+        return " ".join([str(self.cluster), str(self.serial), *(each.text.split()[1] for each in rules)])
+
+
+def parse_roster(text: str) -> Roster | None:
+    """The roster in this text, None if the text is not valid."""
+    try:
+        cluster, serial, *nodes = text.split()
+        members, joining, *_ = (*(Rule.parse(f"none {each}").voters for each in nodes), frozenset[int]())
+        return Roster(int(cluster), int(serial), members, joining)
+    except ValueError:
+        return None
+
+
+class Standing(Enum):
+    """What is known about a node's persistent databases as a whole.
+
+    RUNNING  the node has served since its daemon started, and was not stopped afterwards
+    STORED   they are as the node last had them
+    LACKING  the disk is empty, or a file is missing or damaged
+    UNKNOWN  the node has databases, but no roster: it runs or ran a daemon that keeps none
+    """
+
+    RUNNING = "running"
+    STORED = "stored"
+    LACKING = "lacking"
+    UNKNOWN = "unknown"
+
+
+@immutable
+class Holding:
+    """What a node says about its persistent databases in its profile."""
+
+    standing: Standing = Standing.UNKNOWN
+    roster: Roster | None = None
+
+    @property
+    def text(self) -> str:
+        return f"{self.standing.value} {self.roster.text}" if self.roster else self.standing.value
+
+
+@lru_cache(maxsize=256)
+def parse_holding(text: str) -> Holding:
+    """Read what `Holding.text` returns. Any other text gives UNKNOWN."""
+    word, _, roster = text.partition(" ")
+    return Holding(
+        next((each for each in Standing if each.value == word), Standing.UNKNOWN), parse_roster(roster)
+    )
+
+
+def holdings(state: State) -> dict[int, Holding]:
+    """By pnn: what the connected nodes of the main site say, this node included."""
+    near = (pnn for pnn in state.linked - state.sites.remote)
+    said = {pnn: state.profiles[pnn].get("holding") if pnn in state.profiles else "" for pnn in near}
+    return {pnn: parse_holding(text) for pnn, text in sorted((said | {state.pnn: state.holding}).items())}
+
+
+def newest(present: Mapping[int, Holding]) -> Roster | None:
+    """The last roster of this cluster that these nodes know. Machines of another cluster are outvoted."""
+
+    def rank(roster: Roster) -> tuple[int, ...]:
+        kin = [each for each in present.values() if each.roster and each.roster.cluster == roster.cluster]
+        width = max(len(each.roster.members) for each in kin if each.roster)
+        is_running = any(each.standing is Standing.RUNNING for each in kin)
+        return is_running, len(kin), width, roster.serial, roster.cluster, -len(roster.members)
+
+    known = dict.fromkeys(each.roster for each in present.values() if each.roster)
+    return replace(max(known, key=rank), joining=frozenset()) if known else None
+
+
+def following(present: Mapping[int, Holding], members: Collection[int], generation: int) -> Roster:
+    """The roster after a recovery of these members."""
+    last = newest(present)
+    if last is None:
+        return Roster(generation, 1, frozenset(members))
+    return last if last.members == set(members) else Roster(last.cluster, last.serial + 1, frozenset(members))
+
+
+def up_to_date(present: Mapping[int, Holding]) -> set[int]:
+    """The nodes that were members of the newest roster, and still have what they had then."""
+    last = newest(present)
+    if last is None:
+        return set()
+    return {
+        pnn
+        for pnn, each in present.items()
+        if pnn in last.members
+        and each.standing is not Standing.LACKING
+        and (
+            each.roster is None or (each.roster.cluster, each.roster.members) == (last.cluster, last.members)
+        )
+    }
+
+
+def awaited(rule: Rule, present: Mapping[int, Holding]) -> list[int]:
+    """The absent nodes that may have commits which no present node has. Empty if the cluster may serve."""
+    absent, last = rule.voters - present.keys(), newest(present)
+    if not absent or last is None:
+        return []
+    # A node with an empty disk has forgotten in which recoveries it took part, so it vouches for nothing.
+    knowing = {
+        pnn: each
+        for pnn, each in present.items()
+        if (each.roster.cluster == last.cluster if each.roster else each.standing is Standing.UNKNOWN)
+    }
+    is_majority = bool(rule.votes) and rule.is_met_by(knowing)
+    if any(each.standing is Standing.RUNNING for each in knowing.values()) and (
+        is_majority or not rule.votes
+    ):
+        # This is a failover.
+        return []
+    members = last.members & rule.voters
+    joining = rule.voters & {pnn for each in knowing.values() if each.roster for pnn in each.roster.joining}
+    # A later recovery would have included one of the last members, and a node of any majority.
+    is_last = is_majority or members | joining <= knowing.keys()
+    if not members or (is_last and up_to_date(present)):
+        return []
+    return sorted((members | joining) & absent or absent)
