@@ -86,6 +86,12 @@ class Checker:
     def committed(self, node: SimNode, value: int) -> None:
         """A client on this node got the answer that its transaction is committed."""
 
+    def disk_lost(self, node: SimNode) -> None:
+        """A node that is off has got another disk."""
+
+    def wiping(self) -> None:
+        """A client begins to wipe the persistent database."""
+
     def goodbye_heard(self, node: SimNode, target: SimNode) -> None:
         """The guard of `node` reports that the daemon of `target` has ended."""
 
@@ -400,11 +406,21 @@ class TransactionsLast(Checker):
             return
         self.acknowledged = max(self.acknowledged, value)
 
+    def disk_lost(self, node: SimNode) -> None:
+        copies = [each for node in self.history.nodes for each in node.local_disk.databases.values()]
+        values = [
+            COUNTER.unpack_from(each[TXN_KEY], RecordHeader.SIZE)[0] for each in copies if TXN_KEY in each
+        ]
+        self.acknowledged = min(self.acknowledged, max(values, default=0))
+
+    def wiping(self) -> None:
+        self.acknowledged = 0
+
     def recovered(self, generation: Generation) -> None:
         values = [persistent_value(node) for node in self.history.nodes if node.pnn in generation.members]
         leader = self.history.nodes[generation.leader]
         is_by_lock = generation.began_by_lock or leader.quorum is Quorum.LOCK
-        if is_by_lock or len(generation.members) * 2 <= len(self.history.main):
+        if is_by_lock or self.history.may_be_stale or len(generation.members) * 2 <= len(self.history.main):
             # With a cluster lock, or if stopped nodes are witnesses, members may have missed transactions.
             self.acknowledged = min(self.acknowledged, max(values, default=0))
         if values and min(values) < self.acknowledged:

@@ -28,6 +28,7 @@ from ctdbpy.sim.disks import SharedDisk
 from ctdbpy.sim.faults import Faults
 from ctdbpy.sim.fence_checkers import fence_referee
 from ctdbpy.sim.history import Change, Copies, Generation, History, counters_in
+from ctdbpy.sim.history_checkers import history_referee
 from ctdbpy.sim.hosts import INTERFACE
 from ctdbpy.sim.locks import ClusterLock
 from ctdbpy.sim.nesting import NestingClient, NestingTransactor, NoDeadlock
@@ -36,6 +37,7 @@ from ctdbpy.sim.node import SimNode
 from ctdbpy.sim.power import PowerSwitch
 from ctdbpy.sim.resizing import Administrator
 from ctdbpy.sim.site_checkers import FreshTransactions, NeverOlder, ShutOutForGood
+from ctdbpy.sim.transactions import PERSISTENT as PERSISTENT
 from ctdbpy.sim.transactions import LockingTransactor, Transactor, Turn
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
@@ -46,7 +48,6 @@ from ctdbpy.wire.records import RecordHeader, db_id_of
 from ctdbpy.wire.tunables import Tunables
 
 DATABASE: Final = "simulated.tdb"
-PERSISTENT: Final = "transactions.tdb"
 #: Shorter times than the defaults, so that a run has less virtual time to simulate. They keep their order.
 TUNABLES: Final = (
     ("KeepaliveInterval", 1),
@@ -151,12 +152,14 @@ class Cluster:
             self.nodes.append(self._new_node(pnn, list(self._addresses) if resizing else self._addresses))
         self.history = History(self.nodes, keeps_all=bool(only) and HARMLESS.issuperset(only))
         self._turn = Turn(self.history.is_excluded)
+        self.lineage = self._turn.lineage
         self._rest = ComesToRest(self.history)
         self._others = OthersGoOn(self.history)
         self._no_deadlock = NoDeadlock(self.history, self.world)
         self.checkers: tuple[Checker, ...] = (
             *referee(self.history, self.lock, self.network),
             *fence_referee(self.history, self.lock, self.disk),
+            *history_referee(self.history, self.lineage),
             self._rest,
             self._others,
             self._no_deadlock,
@@ -359,6 +362,16 @@ class Cluster:
             elif node.pnn < TRANSACTORS_MAX:
                 self._programs.append(NestingTransactor(*common) if self._is_nesting else Transactor(*common))
         self._programs[:] = [program for program in self._programs if program.lives]
+
+    def start_restorer(self, kind: Callable[..., Program], node: SimNode) -> None:
+        """Start a `Restorer` on a node, if that serves."""
+
+        def wiping() -> None:
+            for checker in self.checkers:
+                checker.wiping()
+
+        if node.node.state.runstate is RunState.RUNNING and not node.node.state.is_recovering:
+            self._programs.append(kind(self.world, node, self._turn, self._committed, wiping))
 
     def end_programs(self, node: SimNode) -> None:
         """Kill the clients of a node."""

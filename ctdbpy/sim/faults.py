@@ -14,6 +14,7 @@ from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.net.heartbeats import Heartbeats
 from ctdbpy.sim import intruders
 from ctdbpy.sim.everyday import Everyday
+from ctdbpy.sim.lost_disks import HISTORY_FAULTS, LostDisks
 from ctdbpy.sim.node import NEWER, VERSION, SimNode
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
@@ -105,6 +106,7 @@ class Faults:
     def __init__(self, cluster: Cluster, only: Collection[str] = (), *, everyday: bool = False) -> None:
         self._cluster = cluster
         self._everyday = Everyday(cluster)
+        self.lost_disks = LostDisks(cluster)
         known: tuple[tuple[str, int], ...] = FAULTS
         if cluster.switch is not None:
             known += FENCING_FAULTS
@@ -118,6 +120,8 @@ class Faults:
             known += SITE_FAULTS
         if everyday:
             known += EVERYDAY_FAULTS
+        if only or (everyday and cluster.administrator is None and not cluster.network.remote):
+            known += HISTORY_FAULTS
         chosen = [(name, weight) for name, weight in known if not only or name in only]
         chosen += [(name, weight) for name, weight in RARE_FAULTS if name in only]
         self._names = [name for name, _ in chosen]
@@ -128,6 +132,7 @@ class Faults:
     def one(self) -> None:
         """Let one fault happen, or repair everything (`revive`)."""
         (name,) = self._world.random.choices(self._names, self._weights)
+        self.lost_disks.take_snapshots()
         if name == "revive":
             self.mend()
             return
@@ -140,7 +145,11 @@ class Faults:
             return
         node = self._world.random.choice(self._cluster.nodes)
         if node.is_up and not node.is_paused:
-            act: Callable[[SimNode], None] = getattr(self, f"_{name}", None) or getattr(self._everyday, name)
+            act: Callable[[SimNode], None] = (
+                getattr(self, f"_{name}", None)
+                or getattr(self.lost_disks, name, None)
+                or getattr(self._everyday, name)
+            )
             act(node)
 
     def mend(self) -> None:

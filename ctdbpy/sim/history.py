@@ -74,6 +74,8 @@ class History:
     departed: list[Mapping[bytes, int]] = field(default_factory=list)
     #: Remote nodes that their generation went on without, until their copies are replaced.
     shut_out: set[int] = field(default_factory=set)
+    #: An administrator or a disk has claimed to have the last commits, perhaps wrongly.
+    may_be_stale: bool = False
 
     @property
     def present(self) -> list[SimNode]:

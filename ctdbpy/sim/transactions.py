@@ -7,15 +7,19 @@ from collections.abc import Callable
 from typing import Final
 
 from ctdbpy.sim.clients import COUNTER, FROZEN_RETRY_S, Program
+from ctdbpy.sim.lineage import LAST_KEY, Lineage
 from ctdbpy.sim.node import SimNode
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
-from ctdbpy.wire.codecs import Str0
-from ctdbpy.wire.constants import CallFlag, CallId
+from ctdbpy.wire.codecs import U32, Str0
+from ctdbpy.wire.constants import CallFlag, CallId, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData, RecordHeader, db_id_of
 from ctdbpy.wire.sites import transaction_lock_key
+from ctdbpy.wire.srvids import SRVID_TOOL_RANGE
+from ctdbpy.wire.structures import PullDbExt, TransDb
 
+PERSISTENT: Final = "transactions.tdb"
 #: The key of the record with the number of the last transaction.
 TXN_KEY: Final = b"transaction"
 THINK_S: Final = (0.02, 0.3)
@@ -35,6 +39,7 @@ class Turn:
 
     def __init__(self, is_excluded: Callable[[SimNode], bool]) -> None:
         self._is_excluded = is_excluded
+        self.lineage = Lineage()
         self._holder: Transactor | None = None
         #: When a program at another site first asked for a holder that had ended.
         self._asked_s: float | None = None
@@ -81,7 +86,7 @@ class Transactor(Program):
     ) -> None:
         self._turn = turn
         self._on_commit = on_commit
-        self._value = 0
+        self._value = self._number = 0
         self._is_attached = False
         super().__init__(world, node, name, Control.DB_ATTACH_PERSISTENT)
 
@@ -93,7 +98,7 @@ class Transactor(Program):
             self.is_dead = not self._is_attached
         else:
             if packet.status == 0:
-                self._on_commit(self.node, self._value)
+                self._acknowledge()
             self._turn.end(self)
         self._next()
 
@@ -116,12 +121,20 @@ class Transactor(Program):
         """Read what is there, and commit one more."""
         header, last = self._read(TXN_KEY)
         seqnum_header, seqnum = self._read(SEQNUM_KEY)
-        self._value = last + 1
+        self._value, self._number = last + 1, self._turn.lineage.begin(self._content())
         records = (
             RecData.of(TXN_KEY, header, COUNTER.pack(last + 1)),
             RecData.of(SEQNUM_KEY, seqnum_header, COUNTER.pack(seqnum + 1)),
+            RecData.of(LAST_KEY, self._read(LAST_KEY)[0], COUNTER.pack(self._number)),
         )
         self.control(Control.TRANS3_COMMIT, RecBuffer(self.db_id, records).pack(), srvid=self.db_id)
+
+    def _acknowledge(self) -> None:
+        self._turn.lineage.acknowledged.append(self._number)
+        self._on_commit(self.node, self._value)
+
+    def _content(self) -> dict[bytes, bytes]:
+        return dict(self.node.records.tdb(self.db_id).traverse())
 
     def _read(self, key: bytes) -> tuple[RecordHeader, int]:
         """The header to store a record with, and the number in it."""
@@ -174,7 +187,7 @@ class LockingTransactor(Transactor):
             self.control(Control.DB_ATTACH, Str0.pack(LOCKS))
         else:
             if packet.status == 0:
-                self._on_commit(self.node, self._value)
+                self._acknowledge()
             self._step = self._unlock
             self._unlock()
 
@@ -232,3 +245,85 @@ class LockingTransactor(Transactor):
         tdb.store(
             self._lock_key, (tdb.fetch(self._lock_key) or b"")[: RecordHeader.SIZE] + COUNTER.pack(value)
         )
+
+
+class Restorer(Transactor):
+    """Replaces all records once, on the active nodes, with the controls of `ctdb restoredb` and `wipedb`.
+
+    Its backup has the lowest sequence number, but counts as the next transaction. So an undone restore looks
+    like a lost transaction to the checkers. on_wipe: called before a wipe, which resets that count.
+    """
+
+    think_s = (0.0, 0.0)
+
+    def __init__(
+        self,
+        world: World,
+        node: SimNode,
+        turn: Turn,
+        on_commit: Callable[[SimNode, int], None],
+        on_wipe: Callable[[], None],
+        *,
+        is_wipe: bool,
+    ) -> None:
+        self._is_wipe = is_wipe
+        self._on_wipe = on_wipe
+        #: What is still to be sent: node, and a control or None for a message, and its data.
+        self._steps: list[tuple[int, Control | None, bytes]] | None = None
+        super().__init__(world, node, PERSISTENT, turn, on_commit)
+
+    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+        """Send the next control. After a failure, ask for a recovery, as the tools do."""
+        if self._steps is None:
+            super().answered(packet)
+        elif packet.status != 0 and not self.is_stopped:
+            self.is_stopped, self._steps = True, []
+            self.control(Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
+        elif self._steps:
+            self._send_next()
+        else:
+            if not self.is_stopped:
+                self.world.say(
+                    f"n{self.node.pnn} has {'wiped' if self._is_wipe else 'restored'} the database"
+                )
+                self._acknowledge()
+            self._turn.end(self)
+            self.end()
+
+    def _commit(self) -> None:
+        state, lineage = self.node.node.state, self._turn.lineage
+        if state.is_recovering:
+            self._turn.end(self)
+            self.pause(TAKEN_S, self._try)
+            return
+        self._number = lineage.begin(self._content(), is_wipe=self._is_wipe)
+        self._value = 0 if self._is_wipe else self._read(TXN_KEY)[1] + 1
+        values = {TXN_KEY: self._value, SEQNUM_KEY: 1, LAST_KEY: self._number}
+        records = tuple(RecData.of(key, RecordHeader(1), COUNTER.pack(each)) for key, each in values.items())
+        db_id, transaction = U32.pack(self.db_id), TransDb(self.db_id, state.generation).pack()
+        push: list[tuple[Control | None, bytes]] = [
+            (Control.DB_PUSH_START, PullDbExt(self.db_id, 0, SRVID_TOOL_RANGE).pack()),
+            (None, RecBuffer(self.db_id, records).pack()),
+            (Control.DB_PUSH_CONFIRM, db_id),
+        ]
+        if self._is_wipe:
+            self._on_wipe()
+        steps = [
+            (Control.DB_FREEZE, db_id),
+            (Control.DB_TRANSACTION_START, transaction),
+            (Control.WIPE_DATABASE, transaction),
+            *([] if self._is_wipe else push),
+            (Control.DB_TRANSACTION_COMMIT, transaction),
+            (Control.DB_THAW, db_id),
+        ]
+        self._steps = [(pnn, opcode, data) for opcode, data in steps for pnn in state.active()]
+        self._send_next()
+
+    def _send_next(self) -> None:
+        while self._steps:
+            pnn, opcode, data = self._steps.pop(0)
+            self.reqid += 1
+            if opcode is not None:
+                self.send(packets.ReqControl(0, pnn, 0, self.reqid, opcode, 0, 0, 0, data))
+                return
+            self.send(packets.ReqMessage(0, pnn, 0, self.reqid, SRVID_TOOL_RANGE, data))

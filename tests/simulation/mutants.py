@@ -15,7 +15,7 @@ import pytest
 
 from ctdbpy.sim.checkers import Violation
 from ctdbpy.sim.runs import run
-from tests.simulation import mistakes, site_mistakes
+from tests.simulation import history_mistakes, mistakes, site_mistakes
 from tests.simulation.reverted_fixes import FIXES
 
 SEEDS = 30
@@ -25,6 +25,8 @@ _FREEZES = ("long_pause", "isolate", "power", "revive")
 _CHANGES = ("resize_in_trouble", "lock_lost", "isolate", "restart")
 _TWO_SIDES = ("MinorityStands", "NoLostWrites", "TransactionsLast")
 _TWO_OWNERS = ("OneDmaster", "NoLostWrites", "RsnRises")
+_DIVERGING = ("blackout", "accept_stale", "isolate", "lock_lost")
+_UNDONE = ("StaleNodesWait", "NothingVanishes", "TransactionsLast")
 _DEATHS = ("crash", "power", "restart", "recover", "revive")
 
 
@@ -327,6 +329,22 @@ TABLE: tuple[Mutant, ...] = (
         ("ComesToRest",),
         ("recover",),
         odd_locks=True,
+    ),
+    *(
+        Mutant(patch.__name__.replace("_", " "), patch, checkers, (*faults, "revive"), nodes)
+        for patch, checkers, faults, nodes in (
+            (history_mistakes.a_copy_that_loses_is_not_kept, ("NothingVanishes",), _DIVERGING, 2),
+            (history_mistakes.kept_copies_are_not_reported, ("NothingVanishes",), ("foreign_disk",), 3),
+            (
+                history_mistakes.the_highest_number_wins,
+                ("MembersKeepTheirCopy", *_UNDONE),
+                ("foreign_disk",),
+                3,
+            ),
+            (history_mistakes.a_wiped_copy_counts_as_empty, _UNDONE, ("stop", "wipe"), 3),
+            (history_mistakes.a_booted_node_does_not_wait, ("StaleNodesWait",), ("blackout",), 2),
+            (history_mistakes.an_ancestor_is_kept, ("NoNeedlessCopies",), ("stop",), 3),
+        )
     ),
     *(
         Mutant(patch.__name__.replace("_", " "), patch, checkers, faults, remote=1, first=first)

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The rules for copies of the persistent database that have different pasts. They look at the disks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from ctdbpy.sim.checkers import Checker
+from ctdbpy.sim.history import Generation, History
+from ctdbpy.sim.lineage import Lineage
+from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.transactions import PERSISTENT
+
+
+class LineageChecker(Checker):
+    """A checker that needs to know which commit follows which."""
+
+    def __init__(self, history: History, lineage: Lineage) -> None:
+        super().__init__(history)
+        self.lineage = lineage
+        #: Acknowledged commits of which the last copy was on a disk that is lost.
+        self._destroyed: set[int] = set()
+
+    def disk_lost(self, node: SimNode) -> None:
+        nodes = self.history.nodes
+        self._destroyed |= self.missing([*_copies(nodes), *_kept(nodes)])
+
+    def missing(self, contents: Iterable[Mapping[bytes, bytes]]) -> set[int]:
+        """The acknowledged commits that none of these copies has, although some disk should."""
+        return set(self.lineage.acknowledged) - self._destroyed - self.lineage.held_by(contents)
+
+
+class NothingVanishes(LineageChecker):
+    """Each acknowledged commit, restore and wipe is in the database, or in a reported kept copy."""
+
+    def at_rest(self) -> None:
+        nodes = self.history.nodes
+        removed = [node for node in nodes if node.is_removed]
+        if lost := self.missing([*_copies(self.history.present[:1]), *_copies(removed), *_kept(nodes)]):
+            raise self.fail(f"the acknowledged commits {sorted(lost)} are neither in the database nor kept")
+        for node in self.history.present:
+            is_reported = any("are kept" in each.text for each in node.node.state.history.troubles)
+            if bool(node.local_disk.kept) != is_reported:
+                raise self.fail(f"n{node.pnn} has the kept copies {list(node.local_disk.kept)}, unreported")
+
+
+class StaleNodesWait(LineageChecker):
+    """Only a failover may go on without an acknowledged commit, restore or wipe.
+
+    So nodes that have booted wait for a newer copy, and an older copy never wins against one that is present.
+    """
+
+    def __init__(self, history: History, lineage: Lineage) -> None:
+        super().__init__(history, lineage)
+        #: Pnn and life of the daemons that have served.
+        self._served: set[tuple[int, int]] = set()
+        #: Commits that the cluster was allowed to go on without.
+        self._left: set[int] = set()
+
+    def recovered(self, generation: Generation) -> None:
+        history = self.history
+        members = [history.nodes[pnn] for pnn in sorted(generation.members)]
+        is_failover = any((node.pnn, node.life) in self._served for node in members)
+        self._served |= {(node.pnn, node.life) for node in members}
+        lacking = self.missing(_copies(members)) - self._left
+        # Once two copies have diverged, a booted node cannot know which of them counts.
+        is_excused = history.may_be_stale or self._left or self._destroyed
+        if members and lacking and not is_excused and (len(members) == len(history.main) or not is_failover):
+            raise self.fail(f"generation {generation.number} lacks the commits {sorted(lacking)}")
+        self._left |= lacking
+
+
+class MembersKeepTheirCopy(Checker):
+    """A node that has served without a break never loses commits to a node that joins."""
+
+    def __init__(self, history: History) -> None:
+        super().__init__(history)
+        #: By member of the last recovery: what would show a break, and the number of its kept copies.
+        self._before: dict[int, tuple[tuple[int, ...], int]] = {}
+
+    def recovered(self, generation: Generation) -> None:
+        before, self._before = self._before, {}
+        for node in (self.history.nodes[pnn] for pnn in generation.members):
+            state, kept = node.node.state, len(node.local_disk.kept)
+            breaks = (node.life, state.lease.suspensions, state.departures)
+            if node.pnn in before and before[node.pnn][0] == breaks and before[node.pnn][1] != kept:
+                raise self.fail(f"n{node.pnn} has served without a break, and its copy was replaced")
+            if state.runstate.name == "RUNNING" and not state.lease.suspended:
+                self._before[node.pnn] = (breaks, kept)
+
+
+class NoNeedlessCopies(Checker):
+    """Nodes that only leave and return in an orderly way keep no copy."""
+
+    def at_rest(self) -> None:
+        for node in self.history.nodes if self.history.keeps_all else ():
+            if node.local_disk.kept:
+                raise self.fail(f"n{node.pnn} has kept {list(node.local_disk.kept)}")
+
+
+def history_referee(history: History, lineage: Lineage) -> tuple[Checker, ...]:
+    """The checkers of this module."""
+    return (
+        NothingVanishes(history, lineage),
+        StaleNodesWait(history, lineage),
+        MembersKeepTheirCopy(history),
+        NoNeedlessCopies(history),
+    )
+
+
+def _copies(nodes: Iterable[SimNode]) -> list[Mapping[bytes, bytes]]:
+    return [
+        node.local_disk.databases[PERSISTENT] for node in nodes if PERSISTENT in node.local_disk.databases
+    ]
+
+
+def _kept(nodes: Iterable[SimNode]) -> list[Mapping[bytes, bytes]]:
+    return [content for node in nodes for content in node.local_disk.kept.values()]

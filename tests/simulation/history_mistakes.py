@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Deliberate mistakes in the rules for histories: each function puts one in place of the right code."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from ctdbpy.core.leader import sources, stale_copies
+from ctdbpy.core.records import descent
+from ctdbpy.core.records.histories import Histories
+
+
+async def _done(*_arguments):
+    return ""
+
+
+def a_copy_that_loses_is_not_kept(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Histories, "keep", _done)
+
+
+def kept_copies_are_not_reported(patch: pytest.MonkeyPatch) -> None:
+    listed = Histories.listed
+    patch.setattr(Histories, "listed", lambda self, found: listed(self, replace(found, paths=())))
+
+
+def the_highest_number_wins(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(sources, "choose", lambda copies: max(copies, key=lambda pnn: copies[pnn].content.number))
+
+
+def a_wiped_copy_counts_as_empty(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(descent, "is_empty", lambda copy: not copy.content.digest)
+
+
+def a_booted_node_does_not_wait(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(stale_copies, "awaited", lambda _rule, _present: [])
+
+
+def an_ancestor_is_kept(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(descent, "_covers", lambda *_arguments: False)

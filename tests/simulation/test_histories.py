@@ -1,0 +1,304 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Copies of the persistent database with different pasts meet. All checkers watch, as in any run."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.sim.checkers import persistent_value
+from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.lost_disks import HISTORY_FAULTS
+from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.records import LocalDisk
+from ctdbpy.sim.runs import Wanted, one
+from ctdbpy.wire.controls import Control
+
+LIMIT_S = 60.0
+
+
+class Stage:
+    """A cluster in which only transactions run, and each node has committed."""
+
+    def __init__(self, nodes: int, **options) -> None:
+        self.cluster = Cluster(1, nodes=nodes, clients=1, everyday=True, **options)
+        self.nodes, self.disks = self.cluster.nodes, self.cluster.faults.lost_disks
+        self.cluster.boot()
+        self.commit(*self.nodes)
+
+    def until(self, is_so) -> None:
+        assert self.cluster.world.run_until(is_so, LIMIT_S), "\n".join(self.cluster.world.trace[-30:])
+
+    def serve(self, *nodes: SimNode) -> None:
+        """Wait until exactly these nodes of the main site serve."""
+
+        def serves(node: SimNode) -> bool:
+            state = node.node.state
+            is_map = set(state.lmasters) == {each.pnn for each in nodes if not each.is_remote}
+            return state.runstate.name == "RUNNING" and not state.is_recovering and is_map
+
+        self.until(lambda: all(map(serves, nodes)))
+
+    def commit(self, *nodes: SimNode) -> None:
+        """Let exactly these nodes serve, and commit a few transactions."""
+        self.serve(*nodes)
+        self.cluster.start_programs()
+        wanted = len(self.cluster.lineage.acknowledged) + 3
+        self.until(lambda: len(self.cluster.lineage.acknowledged) >= wanted)
+
+    def pause(self) -> None:
+        """No transaction is under way, or begins before the next `commit`."""
+        for program in self.cluster._programs:
+            program.is_stopped = True
+        self.until(lambda: all(each.asked_s is None or not each.lives for each in self.cluster._programs))
+        for node in self.nodes:
+            self.cluster.end_programs(node)
+
+    def waits(self, *nodes: SimNode) -> str:
+        """Wait until the leader among these nodes waits, and see that it goes on waiting. Returns why."""
+
+        def why() -> str:
+            troubles = (each for node in nodes for each in node.node.state.history.troubles)
+            return next((each.text for each in troubles if "may be stale" in each.text), "")
+
+        self.until(why)
+        began = [node.node.state.recovery_started_s for node in nodes]
+        self.cluster.world.run(12.0)
+        assert [node.node.state.recovery_started_s for node in nodes] == began
+        assert all(node.node.state.own.is_active and not node.node.state.failing for node in nodes)
+        return why()
+
+    def accept(self, node: SimNode) -> None:
+        self.disks.accept_stale(node)
+
+    def replace(self, node: SimNode, *, is_wipe: bool) -> None:
+        self.pause()
+        done = len(self.cluster.lineage.acknowledged)
+        (self.disks.wipe if is_wipe else self.disks.restore)(node)
+        self.until(lambda: len(self.cluster.lineage.acknowledged) > done)
+
+    def end(self) -> list[list[str]]:
+        """Bring all nodes back, let the checkers judge, and return why each node has kept copies."""
+        self.pause()
+        self.cluster.faults.mend()
+        self.cluster.world.run(1.0)
+        self.cluster.come_to_rest()
+        for checker in self.cluster.checkers:
+            checker.at_rest()
+        return [[name.split(".")[3] for name in node.local_disk.kept] for node in self.nodes]
+
+
+def after_one_another() -> tuple[Stage, SimNode, SimNode]:
+    """Two nodes are off. The second one of the result has committed alone before."""
+    stage = Stage(2)
+    last, first = stage.nodes
+    first.power_off()
+    stage.commit(last)
+    last.power_off()
+    return stage, first, last
+
+
+def test_the_node_that_went_down_first_waits_for_its_peer() -> None:
+    stage, first, _last = after_one_another()
+    first.boot()
+    assert "waiting for node 0," in stage.waits(first)
+    assert stage.end() == [[], []]
+
+
+def test_the_node_that_went_down_last_serves_alone() -> None:
+    stage, _first, last = after_one_another()
+    last.boot()
+    stage.commit(last)
+    assert stage.end() == [[], []]
+
+
+def test_a_stale_node_serves_on_command_and_the_other_copy_is_kept() -> None:
+    stage, first, _last = after_one_another()
+    first.boot()
+    stage.waits(first)
+    stage.accept(first)
+    stage.commit(first)
+    assert stage.end() == [["diverged"], []]
+
+
+def test_a_stale_node_that_has_not_committed_gets_the_newer_copy() -> None:
+    stage = Stage(2)
+    stage.pause()
+    last, first = stage.nodes
+    first.power_off()
+    stage.commit(last)
+    last.power_off()
+    first.boot()
+    stage.waits(first)
+    stage.accept(first)
+    stage.serve(first)
+    assert stage.end() == [[], []]
+
+
+@pytest.mark.parametrize("fencing", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_an_empty_disk_does_not_make_a_majority(fencing: bool) -> None:
+    stage = Stage(3, fencing=fencing)
+    emptied, holder, stale = stage.nodes
+    stale.power_off()
+    stage.commit(emptied, holder)
+    emptied.power_off()
+    holder.power_off()
+    stage.disks.replace_disk(emptied, LocalDisk(), misleads=False)
+    emptied.boot()
+    stale.boot()
+    assert "waiting for node 1," in stage.waits(emptied, stale)
+    assert not holder.has_power
+    assert stage.end() == [[], [], []]
+
+
+def test_a_majority_with_one_of_the_last_members_starts_after_a_power_cut() -> None:
+    stage = Stage(3)
+    away, holder, stale = stage.nodes
+    stale.power_off()
+    stage.commit(away, holder)
+    away.power_off()
+    holder.power_off()
+    holder.boot()
+    stale.boot()
+    stage.commit(holder, stale)
+    assert stage.end() == [[], [], []]
+
+
+def test_nodes_that_were_stopped_know_after_a_power_cut_that_another_one_served() -> None:
+    stage = Stage(3)
+    last, *witnesses = stage.nodes
+    stage.pause()
+    for node in witnesses:
+        stage.cluster.faults.set_stopped(node, True)
+        stage.cluster.node_gone(node)
+    stage.commit(last)
+    for node in stage.nodes:
+        node.power_off()
+    for node in witnesses:
+        node.boot()
+    assert "waiting for node 0," in stage.waits(*witnesses)
+    assert stage.end() == [[], [], []]
+
+
+def test_a_resumed_node_fetches_the_copy_of_the_node_that_was_stopped_last() -> None:
+    stage = Stage(2)
+    last, first = stage.nodes
+    for node, serving in ((first, last), (last, None)):
+        stage.pause()
+        stage.cluster.faults.set_stopped(node, True)
+        stage.cluster.node_gone(node)
+        if serving:
+            stage.commit(serving)
+    stage.until(lambda: last.node.state.is_inactive)
+    stage.cluster.faults.set_stopped(first, False)
+    stage.serve(first)
+    assert persistent_value(first) == persistent_value(last)
+    assert stage.end() == [[], []]
+
+
+def test_a_node_that_was_cut_off_takes_over_at_once_when_the_leader_dies() -> None:
+    stage = Stage(2)
+    leader, other = sorted(stage.nodes, key=lambda node: not node.node.state.is_leader)
+    stage.cluster.network.split([other.pnn])
+    stage.commit(leader)
+    leader.crash()
+    stage.commit(other)
+    assert stage.end()[leader.pnn] == ["diverged"]
+
+
+@pytest.mark.parametrize("is_wipe", [False, True], ids=["restore", "wipe"])
+@pytest.mark.parametrize("blackout", [False, True], ids=["members serve", "all boot"])
+def test_a_node_that_was_away_does_not_undo_a_restore_or_wipe(is_wipe: bool, blackout: bool) -> None:
+    stage = Stage(3)
+    *members, away = stage.nodes
+    stage.pause()
+    away.power_off()
+    stage.serve(*members)
+    stage.replace(members[0], is_wipe=is_wipe)
+    value = persistent_value(members[0])
+    for node in members if blackout else ():
+        node.power_off()
+    assert stage.end() == [[], [], []]
+    assert [persistent_value(node) for node in stage.nodes] == [value] * 3
+
+
+@pytest.mark.parametrize(
+    "is_wipe", [pytest.param(False, marks=pytest.mark.long), True], ids=["restore", "wipe"]
+)
+def test_a_remote_node_that_was_cut_off_does_not_undo_a_restore_or_wipe(is_wipe: bool) -> None:
+    stage = Stage(3, remote=1)
+    stage.pause()
+    stage.cluster.network.cut_line()
+    stage.until(lambda: all(not node.node.state.sites.members for node in stage.nodes[:2]))
+    stage.replace(stage.nodes[0], is_wipe=is_wipe)
+    value = persistent_value(stage.nodes[0])
+    stage.cluster.ask_to_recover(stage.nodes[0])
+    assert stage.end() == [[], [], []]
+    assert [persistent_value(node) for node in stage.nodes] == [value] * 3
+
+
+@pytest.mark.parametrize("blackout", [False, True], ids=["members serve", "all boot"])
+def test_a_foreign_machine_with_more_commits_loses_and_keeps_its_copy(blackout: bool) -> None:
+    stage = Stage(2)
+    foreign, member = stage.nodes
+    foreign.power_off()
+    stage.commit(member)
+    if blackout:
+        member.power_off()
+    stage.disks.replace_disk(foreign, stage.disks.foreign(foreign), misleads=False)
+    if blackout:
+        # The foreign machine would not wait: it was the last of its own cluster.
+        member.boot()
+    assert stage.end() == [["foreign"], []]
+
+
+def test_a_disk_from_a_snapshot_is_only_outdated() -> None:
+    stage = Stage(3)
+    old, *members = stage.nodes
+    snapshot = old.local_disk.snapshot()
+    stage.commit(*stage.nodes)
+    old.power_off()
+    stage.commit(*members)
+    stage.disks.replace_disk(old, snapshot, misleads=False)
+    assert stage.end() == [[], [], []]
+
+
+def test_a_file_that_was_replaced_by_hand_does_not_inherit_the_history() -> None:
+    stage = Stage(2)
+    changed, member = stage.nodes
+    stage.pause()
+    stage.cluster.shut_down(changed)
+    stage.until(lambda: not changed.is_up)
+    stage.serve(member)
+    changed.local_disk.databases = stage.disks.foreign(changed).databases
+    assert stage.end() == [["unknown"], []]
+
+
+def test_the_last_node_waits_if_its_file_is_missing() -> None:
+    stage, _first, last = after_one_another()
+    stage.disks.replace_disk(last, LocalDisk({}, last.local_disk.history), misleads=False)
+    last.boot()
+    assert "waiting for node 1," in stage.waits(last)
+    assert stage.end() == [[], []]
+
+
+def test_the_old_main_site_keeps_its_copies_after_a_promotion() -> None:
+    stage = Stage(3, remote=1)
+    *main, remote = stage.nodes
+    stage.cluster.network.cut_line()
+    stage.until(lambda: remote.node.state.is_recovering)
+    stage.commit(*main)
+    for node in main:
+        node.power_off()
+    stage.cluster.history.may_be_stale = True
+    stage.cluster.tell(remote, Control.PROMOTE)
+    stage.until(lambda: not remote.is_remote)
+    stage.commit(remote)
+    assert stage.end() == [["diverged"], ["diverged"], []]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [2, 3])
+@pytest.mark.parametrize("fault", [name for name, _ in HISTORY_FAULTS])
+def test_each_fault_loses_nothing_in_silence(fault: str, nodes: int) -> None:
+    result = one(Wanted(1, nodes, 8, (fault, "blackout", "power", "revive"), everyday=True))
+    assert not result.failure, f"{result.failure}\n{result.wanted.command}"
