@@ -14,6 +14,7 @@ from enum import IntEnum, StrEnum
 from typing import Final
 
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.mtu import WRONG_MTU
 from ctdbpy.wire.structures import Iface, NodeEntry, Reason
 
 #: Kinds of reasons that do not belong to a node flag.
@@ -172,11 +173,18 @@ def _outage(sight: Sight) -> Iterator[Finding]:
             whys = ["no node leads"]
     # If the asked node itself is suspended, its own reason is the most precise.
     why = (still.get(sight.pnn) or whys)[0]
+    if present and (lost := _wrong_mtu(sight, sight.pnn)) and sight.leader is None:
+        why = lost
     where = " here" if CUT_OFF in why else ""
     if not where and any(map(_is_gone, sight.nodes)):
         # Nodes that this one cannot reach may serve without it.
         where = f", as far as node {sight.pnn} can see"
     yield Finding(Level.ERROR, Cause.NO_SERVICE, f"no node serves{where}: {why}", _repair(sight, why))
+
+
+def _wrong_mtu(sight: Sight, pnn: int) -> str:
+    """A node's report of lost large packets, "" if it has none."""
+    return next((text for text in sight.said(pnn, TROUBLE) if WRONG_MTU in text), "")
 
 
 def _addresses(sight: Sight) -> Iterator[Finding]:
@@ -260,6 +268,7 @@ def _cut_links(sight: Sight) -> Iterator[Finding]:
             )
             between = f"{addresses[one]} and {addresses[other]}"
             repair = f"look for a firewall rule, a route or a switch that drops packets between {between}"
+            repair = _hint(_wrong_mtu(sight, one) or _wrong_mtu(sight, other)) or repair
             yield Finding(Level.WARNING, Cause.TROUBLE, text, repair)
 
 
@@ -339,6 +348,10 @@ _HINTS: Final = (
     (
         r"replaced copies are kept",
         "'ctdbctl db kept' lists the files; restore or repeat what is missing, then run 'ctdbctl db dismiss'",
+    ),
+    (
+        WRONG_MTU,
+        "set one MTU on the private interfaces of these nodes, and no smaller one on their switch ports",
     ),
     (
         CUT_OFF,

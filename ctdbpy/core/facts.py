@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from ctdbpy.core.inputs import DiskSight, DiskState, PeerState
 from ctdbpy.core.roles import Service
 from ctdbpy.wire.constants import INVALID_GENERATION
+from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.structures import VnnMap
 
 
@@ -37,6 +38,10 @@ class Hearing:
     peers: dict[int, PeerState] = field(default_factory=dict)
     #: Nodes whose UDP heartbeats are blocked, so that heartbeats come only over the node link.
     blocked: set[int] = field(default_factory=set)
+    #: By pnn: nodes that have no link to this one because large packets are lost.
+    mtu_faults: dict[int, MtuFault] = field(default_factory=dict)
+    #: These nodes outnumber this one and those that it has links to, so the fault is on this side.
+    has_wrong_mtu: bool = False
     #: By pnn: since when the guard has heard its heartbeats without a break.
     since_s: dict[int, float] = field(default_factory=dict)
     #: By pnn: since when its link has been broken. This node has not confirmed its lease since then.

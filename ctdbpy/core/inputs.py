@@ -13,6 +13,7 @@ from enum import Enum
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.values import immutable
 from ctdbpy.wire.link_security import LinkStates
+from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.packets import ReplyControl, ReqControl
 from ctdbpy.wire.structures import Connection
 
@@ -378,6 +379,14 @@ class HeartbeatsBlocked:
 
 
 @immutable
+class MtuFaultSeen:
+    """Large packets between a node and this one are lost, so they get no link. None: that is over."""
+
+    pnn: int
+    fault: MtuFault | None
+
+
+@immutable
 class SignaturesSeen:
     """A node signs its heartbeats from now on, or does not. Only told if this node has a cluster key."""
 
@@ -648,6 +657,7 @@ Input = (
     | RecordsComplained
     | PeerStateChanged
     | HeartbeatsBlocked
+    | MtuFaultSeen
     | HeartbeatsRefused
     | SignaturesSeen
     | LeaseLost

@@ -59,6 +59,7 @@ from ctdbpy.core.inputs import (
     LockLost,
     LockStalled,
     MessageArrived,
+    MtuFaultSeen,
     NodeControlArrived,
     NodesRead,
     Paused,
@@ -223,6 +224,8 @@ class Node:
                 components.links.seen_states(states)
             case HeartbeatsBlocked():
                 components.links.blocked(happened)
+            case MtuFaultSeen():
+                components.links.mtu_fault(happened)
             case SignaturesSeen():
                 components.refusals.signatures(happened)
             case HeartbeatsRefused():

@@ -67,6 +67,8 @@ class Policy:
         """
         if not self.agreement.may_lead(self.pnn):
             return "it does not count for the quorum yet"
+        if hearing.has_wrong_mtu:
+            return "large packets between it and most other nodes are lost (wrong MTU)"
         if self.agreement.needs_majority and not lease.is_held:
             return NO_MAJORITY
         return ""

@@ -25,7 +25,7 @@ from ctdbpy.host.processes import name_program
 from ctdbpy.host.unix_socket import peer_credentials
 from ctdbpy.store import engine as upcalls
 from ctdbpy.wire import packets
-from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS
+from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS, SRVID_PROBE_PATH
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -74,6 +74,7 @@ class Pump:
         self._host.cluster_locks.start()
         self._records.listen_for_core(SRVID_HEARTBEAT)
         self._records.listen_for_core(SRVID_LINK_KEYS)
+        self._records.listen_for_core(SRVID_PROBE_PATH)
         self._host.guard.start()
         self._host.addresses.start()
         self.step(inputs.Started())
@@ -183,6 +184,8 @@ class Pump:
                 self._host.guard.hear(number, data)
             case upcalls.MESSAGE if second == SRVID_LINK_KEYS:
                 self._host.links.hear_keys(number, data)
+            case upcalls.MESSAGE if second == SRVID_PROBE_PATH:
+                self._host.links.path_mtu.check(int.from_bytes(data[:4], "little"))
             case upcalls.MESSAGE:
                 self.step(inputs.MessageArrived(number, second, data))
             case upcalls.CLIENT_CLOSED:

@@ -74,14 +74,15 @@ from ctdbpy.host.realtime import lock_memory, take_precedence
 from ctdbpy.host.scripts import list_scripts
 from ctdbpy.host.unix_socket import ListeningSocket, also_at
 from ctdbpy.host.watchdog import Watchdog, arm
-from ctdbpy.net.callers import unanswered
 from ctdbpy.net.datagrams import bind_datagrams
 from ctdbpy.net.links import Links
 from ctdbpy.net.listening import listen_as_one_of
+from ctdbpy.net.tcp_info import unanswered
 from ctdbpy.store.databases import Health, persistent_files, unusable_files
 from ctdbpy.values import immutable
+from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability, RunState
-from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS
+from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS, SRVID_PROBE_PATH
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -370,6 +371,9 @@ class _Start:
                 pnn, version[0] << 16 | version[1], int(loop.time() - began_s)
             ),
             unanswered=lambda link_id: unanswered(poller.link_fd(link_id)),
+            link_fd=poller.link_fd,
+            ask_to_probe=lambda pnn, suspect: records.send_message(pnn, SRVID_PROBE_PATH, U32.pack(suspect)),
+            on_mtu_fault=lambda pnn, fault: pump.step(inputs.MtuFaultSeen(pnn, fault)),
             log=log.warning,
             spawn=tasks.spawn,
             only_privileged=configuration.settings.privileged_ports_only,

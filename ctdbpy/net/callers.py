@@ -21,14 +21,12 @@ from ctdbpy.net.handshakes import HELLO
 from ctdbpy.net.ports import PRIVILEGED_PORTS
 from ctdbpy.net.tls import TlsConnection
 from ctdbpy.wire.constants import HEADER_SIZE, PACKET_ALIGNMENT, Operation
+from ctdbpy.wire.mtu import MARK
 from ctdbpy.wire.packets import peek_header
 
 #: Connections of one node that may wait. One more replaces the oldest.
 WAITING_MAX: Final = 8
 
-# struct tcp_info in linux/tcp.h begins with bytes. The third counts retransmissions in a row without an
-# answer, the fourth counts such keepalive probes.
-_TCP_INFO_BYTES: Final = 8
 _OPERATIONS: Final = frozenset(Operation)
 
 
@@ -71,6 +69,7 @@ class Callers:
 
     on_hello(caller): it begins a handshake.
     on_spoken(caller): its first packet has arrived.
+    on_marked(caller, head): it is a probe or a report of `net.path_mtu`, and is closed afterwards.
     on_ended(caller, why): it was closed, and was not the node's daemon.
     """
 
@@ -78,10 +77,12 @@ class Callers:
         self,
         on_hello: Callable[[Caller], None],
         on_spoken: Callable[[Caller], None],
+        on_marked: Callable[[Caller, bytes], None],
         on_ended: Callable[[Caller, str], None],
     ) -> None:
         self._on_hello = on_hello
         self._on_spoken = on_spoken
+        self._on_marked = on_marked
         self._on_ended = on_ended
         self._waiting: dict[int, list[Caller]] = {}
 
@@ -173,6 +174,10 @@ class Callers:
             self._on_hello(caller)
         elif len(head) < HEADER_SIZE:
             self.end(caller, "it closed without a packet")
+        elif head.startswith(MARK):
+            self._forget(caller)
+            with caller.connection:
+                self._on_marked(caller, head)
         elif wrong := why_not_of(head, caller.pnn):
             self.end(caller, wrong)
         else:
@@ -200,17 +205,3 @@ def why_not_of(head: bytes, pnn: int) -> str:
     if header.srcnode != pnn and header.operation != Operation.REQ_CALL:
         return f"it speaks as node {header.srcnode}"
     return ""
-
-
-def unanswered(fd: int) -> int:
-    """Number of times in a row that the kernel has asked the other machine for an answer and got none."""
-    if fd < 0:
-        return 0
-    connection = socket.socket(fileno=fd)
-    try:
-        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
-    except OSError:
-        return 0
-    finally:
-        connection.detach()
-    return max(info[2], info[3])

@@ -19,22 +19,28 @@ CONNECT_TIMEOUT_S: Final = 1.0
 PORTS_TRIED: Final = 4
 
 
-async def dial(own_address: str, address: str, port: int) -> socket.socket:
-    """Connect from this node's own address: other nodes recognise it by that. Raises OSError."""
+async def dial(own_address: str, address: str, port: int, *, defers_ack: bool = False) -> socket.socket:
+    """Connect from this node's own address: other nodes recognise it by that. Raises OSError.
+
+    defers_ack: the last packet of the handshake waits up to 0.2 s for the first data, and goes with it. The
+    other node sees no connection before.
+    """
     for _ in range(PORTS_TRIED - 1):
         try:
-            return await _dial_once(own_address, address, port)
+            return await _dial_once(own_address, address, port, defers_ack)
         except OSError as error:
             if error.errno != errno.EADDRNOTAVAIL:
                 raise
-    return await _dial_once(own_address, address, port)
+    return await _dial_once(own_address, address, port, defers_ack)
 
 
-async def _dial_once(own_address: str, address: str, port: int) -> socket.socket:
+async def _dial_once(own_address: str, address: str, port: int, defers_ack: bool) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     connection = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
     try:
         bind_privileged(connection, own_address)
+        if defers_ack:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             await asyncio.get_running_loop().sock_connect(connection, (address, port))
     except TimeoutError:

@@ -14,6 +14,8 @@ If another connection arrives while the link is up, the link stays in use until 
 proved the cluster key, or has delivered a packet of that node, or the old link proves dead. A plain
 connection never replaces a secure one that is alive.
 
+A node connects only while its packets of full size reach the other one (`net.path_mtu`).
+
 The file descriptors go to `on_connection` and are not used here any more. Nodes recognise each other by
 address, so outgoing connections are bound to this node's own address.
 
@@ -33,6 +35,7 @@ from ctdbpy.net.callers import Caller, Callers
 from ctdbpy.net.explaining import explain, explain_end
 from ctdbpy.net.handshakes import shake_hands, tell_ready
 from ctdbpy.net.listening import BACKLOG
+from ctdbpy.net.path_mtu import PathMtu, ProbeLost
 from ctdbpy.net.peers import RETRY_FIRST_S, Peer
 from ctdbpy.net.ports import PRIVILEGED_PORTS
 from ctdbpy.net.saying import SAY_STRANGERS_AGAIN_S, Sayings
@@ -40,6 +43,7 @@ from ctdbpy.net.security import Security
 from ctdbpy.net.tls import HandshakeError, TlsConnection
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates
+from ctdbpy.wire.mtu import MtuFault
 
 RETRY_LAST_S: Final = 1.0
 #: A link that was up for this long is rebuilt at once. One that breaks sooner is rebuilt after a delay.
@@ -93,6 +97,7 @@ class Links:
     tell_keys(pnn, data): send `data` to the node's `hear_keys`.
     probe(pnn): send something over the link, so that the kernel finds out if it is dead.
     unanswered(link_id): number of times in a row that the kernel got no answer on this connection.
+    link_fd, ask_to_probe, on_mtu_fault: see `PathMtu`.
     only_privileged: refuse nodes that connect from a port that ordinary users can have.
     spawn(name, coroutine): the daemon's function to start a task.
     """
@@ -113,6 +118,9 @@ class Links:
         tell_keys: Callable[[int, bytes], None],
         probe: Callable[[int], None],
         unanswered: Callable[[int], int],
+        link_fd: Callable[[int], int],
+        ask_to_probe: Callable[[int, int], None],
+        on_mtu_fault: Callable[[int, MtuFault | None], None],
         log: Callable[[str], None],
         spawn: Callable[..., asyncio.Task[None]],
         only_privileged: bool = False,
@@ -135,8 +143,18 @@ class Links:
         self._only_privileged = only_privileged
         self._sayings = Sayings(log)
         self._security = Security((pnn, own_address), port, security, self._sayings, on_states)
-        self._callers = Callers(self._greet, self._spoken, self._nothing)
         self._peers: dict[int, Peer] = {}
+        self.path_mtu = PathMtu(
+            (pnn, own_address),
+            port,
+            self._peers,
+            link_fd=link_fd,
+            tear_down=self._tear_down,
+            ask_to_probe=ask_to_probe,
+            on_fault=on_mtu_fault,
+            spawn=spawn,
+        )
+        self._callers = Callers(self._greet, self._spoken, self.path_mtu.hear, self._nothing)
         self._next_link_id = 1
         self._owners: dict[int, tuple[int, bool]] = {}
         self._accept_again: asyncio.TimerHandle | None = None
@@ -152,6 +170,7 @@ class Links:
         asyncio.get_running_loop().remove_reader(self._listener.fileno())
         self._listener.close()
         self._callers.stop()
+        self.path_mtu.stop()
         for peer in self._peers.values():
             peer.stop()
 
@@ -241,6 +260,8 @@ class Links:
             peer.retry_s = min(peer.retry_s * 2, RETRY_LAST_S)
             try:
                 await self._try_connect(peer)
+            except ProbeLost:
+                await self.path_mtu.report(peer)
             except HandshakeError as error:
                 self._security.failed(peer, str(error))
                 self._show()
@@ -254,8 +275,13 @@ class Links:
                     self._log(f"cannot connect to {where}: {refusal}")
 
     async def _try_connect(self, peer: Peer) -> None:
-        """Connect once. Raises HandshakeError, HostError and OSError."""
-        connection, tls = await self._security.dial(peer)
+        """Connect once. Raises ProbeLost, HandshakeError, HostError and OSError."""
+        tls = None
+        if self._security.is_wanted(peer):
+            await self.path_mtu.admit(peer)
+            connection, tls = await self._security.dial(peer)
+        else:
+            connection = await self.path_mtu.dial(peer)
         peer.last_refusal = ""
         peer.outgoing = self._hand_over(peer.pnn, True, connection, tls)
         peer.outgoing_is_secure = tls is not None
@@ -356,6 +382,7 @@ class Links:
             else:
                 self._doubt_later(other)
         self._show()
+        self.path_mtu.link_up(peer)
         self._on_up(peer.pnn)
         if caller.tls is None:
             # If the node has tried a handshake in vain, it may try again now.

@@ -7,6 +7,8 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import Final
 
+from ctdbpy.wire.mtu import MtuFault
+
 RETRY_FIRST_S: Final = 0.1
 
 
@@ -39,6 +41,14 @@ class Peer:
     key_ids: tuple[str, ...] | None = None
     #: Why there is no link with it, if that is because the link would not be secure.
     insecure: str = ""
+    #: For `net.path_mtu`: what is known about large packets, and how many probes in a row have failed.
+    mtu_fault: MtuFault = field(default_factory=MtuFault)
+    failed_probes: int = 0
+    #: Probes beside the link.
+    prober: asyncio.Task[None] | None = None
+    #: When the node may get the next report of lost packets, and the timer that ends its own report.
+    next_report_s: float = 0.0
+    report_timer: asyncio.TimerHandle | None = None
 
     @property
     def is_up(self) -> bool:
@@ -52,6 +62,6 @@ class Peer:
 
     def stop(self) -> None:
         """End the tasks that connect to it."""
-        for task in (self.connector, self.securer):
+        for task in (self.connector, self.securer, self.prober, self.report_timer):
             if task is not None:
                 task.cancel()

@@ -6,7 +6,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Iterable
 
-from ctdbpy.net.dialing import dial, dial_securely
+from ctdbpy.net.dialing import dial_securely
 from ctdbpy.net.handshakes import SPEAKS_PLAINLY, hear_ready
 from ctdbpy.net.peers import Peer
 from ctdbpy.net.saying import SAY_STRANGERS_AGAIN_S, Sayings
@@ -49,15 +49,16 @@ class Security:
 
     # -- connecting -------------------------------------------------------------------------
 
-    async def dial(self, peer: Peer) -> tuple[socket.socket, TlsConnection | None]:
-        """Connect to a node, securely if both can. Raises HandshakeError and OSError."""
-        is_secure = self.is_required or (
+    def is_wanted(self, peer: Peer) -> bool:
+        """True if the next connection to a node is to be secure."""
+        return self.is_required or (
             bool(self.keys)
             # An older release takes a handshake for the beginning of a long packet, and waits for the rest.
             and (self.shares_key(peer) or (peer.key_ids is None and self.setting is LinkSecurity.PREFER))
         )
-        if not is_secure:
-            return await dial(self._own[1], peer.address, self._port), None
+
+    async def dial(self, peer: Peer) -> tuple[socket.socket, TlsConnection]:
+        """Connect to a node securely. Raises HandshakeError and OSError."""
         return await dial_securely(self._own, (peer.pnn, peer.address), self._port, self._keys_for(peer))
 
     async def dial_next(self, peer: Peer) -> tuple[socket.socket, TlsConnection]:

@@ -16,7 +16,16 @@ if TYPE_CHECKING:
     from ctdbpy.sim.cluster import Cluster
 
 #: The ways in which a node can be bad, each with a method below.
-KINDS: Final = ("flaps", "loses_packets", "pauses", "dies", "full_disk", "disk_fills", "hung_disk")
+KINDS: Final = (
+    "flaps",
+    "loses_packets",
+    "pauses",
+    "dies",
+    "full_disk",
+    "disk_fills",
+    "hung_disk",
+    "wrong_mtu",
+)
 #: How long the node is away in each round, and how long it is back.
 OUT_S: Final = (0.3, 1.5)
 THERE_S: Final = (0.5, 4.0)
@@ -61,6 +70,14 @@ class BadNode:
         for other in self._cluster.nodes:
             if other is not self.node:
                 self._cluster.network.make_flaky(self.node.pnn, other.pnn)
+        return FOREVER_S
+
+    def _wrong_mtu(self) -> float:
+        # Simulated records are small. Calls for them have to count as large.
+        self._cluster.network.mtus.limit_port(self.node.pnn, 100)
+        if self._random.random() < 0.3:
+            self.node.crash()
+            self._boot()
         return FOREVER_S
 
     def _pauses(self) -> float:

@@ -7,6 +7,7 @@ To add one, write a method and give it a weight in `FAULTS`. `Faults.mend` must 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from itertools import permutations
 from random import Random
 from typing import TYPE_CHECKING, Final
 
@@ -44,6 +45,7 @@ FAULTS: Final = (
     ("isolate", 4),
     ("flaky", 2),
     ("block", 3),
+    ("wrong_mtu", 3),
     ("forge", 2),
     ("disk_full", 1),
     ("hung_child", 1),
@@ -383,6 +385,17 @@ class Faults:
             for one, other in ways
             if (comes_in and other in hosts) or (goes_out and one in hosts)
         )
+
+    def _wrong_mtu(self, node: SimNode) -> None:
+        """Large packets are lost: at the node's switch port, on one path, or on all paths."""
+        random, mtus = self._world.random, self._network.mtus
+        size, where = random.choice((150, 400, 1400)), random.random()
+        if where < 0.7:
+            mtus.limit_port(node.pnn, size)
+        elif where < 0.9:
+            mtus.limit([(node.pnn, self._other(node))], size)
+        else:
+            mtus.limit(permutations(self._network.nodes, 2), size)
 
     def _forge(self, node: SimNode) -> None:
         """For a while a stranger sends heartbeats from the address of another node.

@@ -16,6 +16,7 @@ from typing import Final
 
 from ctdbpy.core import inputs
 from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.path_mtu import PathMtus
 from ctdbpy.sim.world import World
 
 #: How soon a node tries again to connect.
@@ -77,6 +78,7 @@ class Network:
         #: (source, target): datagrams do not arrive on this path, but connections work.
         self._blocked: set[tuple[int, int]] = set()
         self._flaky: set[tuple[int, int]] = set()
+        self.mtus = PathMtus(world, self)
         #: Nodes at the remote site. They are near each other, and far from all others.
         self.remote: frozenset[int] = frozenset()
         #: By (node, peer): until when the node refuses connections to and from the peer.
@@ -144,17 +146,26 @@ class Network:
 
     def mend(self) -> None:
         """Repair all paths. TCP sends the bytes that were held back after a while."""
-        if not self._cut and not self._flaky and not self._blocked:
+        if not self._cut and not self._flaky and not self._blocked and not self.mtus.limits:
             return
         self._world.say("the network is whole")
         self._cut.clear()
         self._flaky.clear()
         self._blocked.clear()
+        self.mtus.limits.clear()
         for connection in [each for peers in self._connections.values() for each in peers.values()]:
             connection.unacknowledged = 0
             if connection.held:
                 waited_s = self._world.now_s - connection.held_since_s
                 self._resend_later(connection, self._world.random.uniform(0.0, min(waited_s, 2.0)))
+
+    def reaches(self, source: int, target: int) -> bool:
+        """True if the target's kernel accepts a connection from the source."""
+        return self.nodes[target].is_up and not {(source, target), (target, source)} & self._cut
+
+    def linked(self, at: int) -> list[int]:
+        """The nodes to which a node has a link."""
+        return [pnn for pnn in self.nodes if self._up.get((at, pnn)) == self.nodes[at].life]
 
     def heard(self, target: int, source: int) -> None:
         """A datagram or a packet from `source` has arrived at `target`."""
@@ -223,6 +234,7 @@ class Network:
             return
         reachable = (source, target) not in self._cut and (target, source) not in self._cut
         answers = peer.is_up and not peer.is_held and self._wanted.get((target, source)) == peer.life
+        reachable = self.mtus.admits(source, target) and reachable
         if reachable and answers and not (self._refused_s and self._is_refused(source, target)):
             self._connect(node, peer)
         else:
@@ -254,6 +266,7 @@ class Network:
             return
         if (out.out_open and out.from_life == node.life) and (back.in_open and back.to_life == node.life):
             self._up[at, peer] = node.life
+            self.mtus.link_up(at, peer)
             node.step(inputs.LinkUp(peer))
 
     def _tear_down(self, at: int, peer: int, reason: str) -> None:
@@ -338,6 +351,10 @@ class Network:
             self._hold(connection, b"")
         elif connection.held:
             self._hold(connection, data)
+            return
+        if self.mtus.limits and len(data) > self.mtus.limits.get(pair, len(data)):
+            self._hold(connection, data)
+            self.mtus.stalled(*pair)
             return
         self._transmit(connection, data)
 

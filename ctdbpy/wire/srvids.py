@@ -34,6 +34,9 @@ SRVID_HEARTBEAT: Final = 0xF4C4 << 48
 SRVID_MEMBERS: Final = 0xF4C5 << 48
 #: Our own, between daemons: the ids of the sender's cluster keys.
 SRVID_LINK_KEYS: Final = 0xF4C8 << 48
+#: Our own, between daemons: zeros that fill the first segments of a link; a request to probe a path.
+SRVID_PADDING: Final = 0xF4CA << 48
+SRVID_PROBE_PATH: Final = 0xF4CB << 48
 #: Our own, between the APIs of nodes: which events of the cluster do you have after this position, and those.
 SRVID_EVENTS_ASKED: Final = 0xF4D0 << 48
 SRVID_EVENTS_TOLD: Final = 0xF4D1 << 48

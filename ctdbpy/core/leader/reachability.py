@@ -161,11 +161,11 @@ def wait_for_links(state: State) -> float:
     """How many seconds a recovery has to wait for the links to live nodes.
 
     Records that only such a node has would be lost without it. A link that broke is normally back within a
-    second; to wait longer would not help.
+    second; to wait longer would not help. One that loses large packets does not come back by itself.
     """
     waits = [0.0]
     for node in state.main_others():
-        has_left = bool(node.flags & (NodeFlag.STOPPED | NodeFlag.BANNED))
+        has_left = node.flags & (NodeFlag.STOPPED | NodeFlag.BANNED) or node.pnn in state.hearing.mtu_faults
         if not node.is_connected and not has_left and state.hearing.peers.get(node.pnn) in HEARD:
             since_s = max(
                 state.hearing.link_broken_since_s.get(node.pnn, 0.0), state.hearing.since_s.get(node.pnn, 0.0)

@@ -12,21 +12,26 @@ from ctdbpy.core.effects import Connect, Disconnect, LogLevel, ReadNodes, SendKe
 from ctdbpy.core.inputs import (
     HeartbeatsBlocked,
     KeepaliveArrived,
+    MtuFaultSeen,
     NodesRead,
     PeerState,
     PeerStateChanged,
 )
 from ctdbpy.core.membership.returns import Returns
+from ctdbpy.core.node_history import FLAGS
 from ctdbpy.core.procedures import Pending, Promise
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import DEAD, HEARD, State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.link_security import LinkStates
+from ctdbpy.wire.mtu import loss_text
 from ctdbpy.wire.srvids import SRVID_REMOTE_LOST
 
 #: A link that was refused because of the node's version is not tried again before, unless the node restarts.
 REFUSED_S: Final = 60.0
+
+_MTU_REPAIR: Final = "set the same MTU on the private interfaces of the nodes and on their switch ports"
 
 
 class Links:
@@ -63,6 +68,7 @@ class Links:
         state.set_flags(pnn, node.flags & ~NodeFlag.DISCONNECTED, "its link is up")
         state.leaving.discard(pnn)
         self._returns.up(pnn)
+        self._weigh_mtu_faults()
         if (
             node.is_active
             and not state.is_inactive
@@ -86,6 +92,7 @@ class Links:
             # It was stopped only for the end of its shutdown (`Farewell`), and is not when it is back.
             flags &= ~NodeFlag.STOPPED
         self._state.set_flags(pnn, flags, reason)
+        self._weigh_mtu_faults()
         self._heard.pop(pnn, None)
         self._routing.node_gone(pnn)
         if node.is_remote or self._state.own.is_remote:
@@ -166,6 +173,56 @@ class Links:
             text = f"the link with node {pnn} is refused: {why}; 'link security' is 'require'"
             state.trouble(f"link with node {pnn}", text if why else "")
 
+    # -- large packets ------------------------------------------------------------------------------
+
+    def mtu_fault(self, seen: MtuFaultSeen) -> None:
+        """Large packets between a node and this one are lost, or that is over."""
+        state, pnn, faults = self._state, seen.pnn, self._state.hearing.mtu_faults
+        node = state.peer(pnn)
+        if node is None:
+            return
+        before = self._mtu_text([pnn]) if pnn in faults else ""
+        if seen.fault is None:
+            faults.pop(pnn, None)
+        else:
+            faults[pnn] = seen.fault
+        text = self._mtu_text([pnn]) if pnn in faults else ""
+        if text != before:
+            over = f"probes no longer show that large packets between nodes {state.pnn} and {pnn} are lost"
+            state.log(LogLevel.ERROR if text else LogLevel.NOTICE, f"{text}; {_MTU_REPAIR}" if text else over)
+            if not node.is_connected:
+                reason = text or "its link is down"
+                state.history.renew(state.wall_us, FLAGS, pnn, NodeFlag.DISCONNECTED, node.flags, reason)
+            if text and state.recovery_wanted.startswith(broke := f"the link to node {pnn} broke: "):
+                # The other node closed the link, and has said why only now.
+                state.recovery_wanted = broke + text
+            state.trouble("MTU", self._mtu_text(sorted(faults)) if faults else "")
+        self._weigh_mtu_faults()
+
+    def _mtu_text(self, pnns: list[int]) -> str:
+        faults = [self._state.hearing.mtu_faults[pnn] for pnn in pnns]
+        size = min(size for fault in faults for size in (fault.outbound, fault.inbound) if size)
+        own = f"node {self._state.pnn}"
+        others = f"node{'s' if len(pnns) > 1 else ''} {', '.join(map(str, pnns))}"
+        if not any(fault.inbound for fault in faults):
+            way = f"from {own} to {others}"
+        elif not any(fault.outbound for fault in faults):
+            way = f"from {others} to {own}"
+        else:
+            way = f"between {own} and {others}"
+        return loss_text(size, way)
+
+    def _weigh_mtu_faults(self) -> None:
+        """Decide whether the fault is on this node's side. A node without any link is no better off."""
+        state, hearing = self._state, self._state.hearing
+        beyond, here = 0, 1
+        for node in state.main_others() if hearing.mtu_faults else ():
+            if node.pnn in hearing.mtu_faults:
+                beyond += not hearing.mtu_faults[node.pnn].is_alone
+            else:
+                here += node.is_connected
+        hearing.has_wrong_mtu = beyond > here
+
     # -- versions -----------------------------------------------------------------------------------
 
     def is_on_trial(self, pnn: int) -> bool:
@@ -237,6 +294,7 @@ class Links:
                 self.down(pnn, "it was removed from the nodes file")
                 state.emit(Disconnect(pnn, "it was removed from the nodes file", forget=True))
                 self._refused.discard(pnn)
+                self.mtu_fault(MtuFaultSeen(pnn, None))
         state.rebuild_nodes(nodes, read.quorum or state.wanted.quorum)
         state.fences = state.fences if read.fences is None else read.fences
         for pnn, address in after.items():

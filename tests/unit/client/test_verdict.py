@@ -28,7 +28,17 @@ def said(pnn: int, text: str, flag: int = 0, kind: str = "flags") -> Reason:
 
 
 GONE = NodeFlag.DISCONNECTED
+LOST = "wrong MTU: packets of 9000 bytes between node 0 and nodes 1, 2 are lost, but small ones arrive"
 CAUSES = {
+    "this node loses large packets": (
+        sight(
+            *(NodeFlag(0), GONE, GONE),
+            reasons=(said(0, MINORITY, kind=SUSPENDED), said(0, LOST, kind=TROUBLE)),
+            leader=None,
+        ),
+        f"ERROR: no node serves, as far as node 0 can see: {LOST}",
+        "set one MTU on the private interfaces of these nodes, and no smaller one on their switch ports",
+    ),
     "a database is damaged": (
         sight(damaged={"secrets.tdb": "a record is cut off"}),
         "WARNING: database 'secrets.tdb' of node 0 is damaged: a record is cut off",

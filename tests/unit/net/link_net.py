@@ -15,14 +15,15 @@ from typing import Any
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.net.callers import unanswered
 from ctdbpy.net.links import Links
 from ctdbpy.net.listening import listen
+from ctdbpy.net.tcp_info import unanswered
 from ctdbpy.net.tls import TlsConnection
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates
+from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.packets import ReqKeepalive, ReqMessage, decode
-from ctdbpy.wire.srvids import SRVID_LINK_KEYS
+from ctdbpy.wire.srvids import SRVID_LINK_KEYS, SRVID_PADDING, SRVID_PROBE_PATH
 
 LIMIT_S = 20.0
 
@@ -67,6 +68,7 @@ class Node:
         self.opened = 0
         self.read = b""
         self.unanswered = 0
+        self.mtu_faults: dict[int, MtuFault | None] = {}
         self.start(keys=keys, security=security)
 
     def start(
@@ -76,8 +78,9 @@ class Node:
         keys: tuple[ClusterKey, ...] = (),
         security: LinkSecurity = LinkSecurity.ALLOW,
     ) -> None:
+        self.listener = listen(self.address, self.port)
         self.links = Links(
-            listen(self.address, self.port),
+            self.listener,
             self.pnn,
             self.address,
             self.port,
@@ -90,6 +93,11 @@ class Node:
             tell_keys=lambda pnn, data: self.send(pnn, message(self.pnn, SRVID_LINK_KEYS, data)),
             probe=self._probe,
             unanswered=lambda link_id: self.unanswered or unanswered(self.sockets[link_id][0].fileno()),
+            link_fd=lambda link_id: self.sockets[link_id][0].fileno() if link_id in self.sockets else -1,
+            ask_to_probe=lambda pnn, suspect: self.send(
+                pnn, message(self.pnn, SRVID_PROBE_PATH, suspect.to_bytes(4, "little"))
+            ),
+            on_mtu_fault=self._mtu_fault,
             log=self._log,
             spawn=self._spawn,
             only_privileged=only_privileged,
@@ -129,7 +137,7 @@ class Node:
             self._end(link_id, os.strerror(error.errno or 0))
 
     def _hear(self, link_id: int, data: bytes) -> None:
-        """Keep what has arrived, but for what a node says about its keys."""
+        """Keep what has arrived, but for what the links of a node send."""
         self.read += data
         stream = self.streams.get(link_id, b"") + data
         while stream[4:8] == b"BDTC" and (length := int.from_bytes(stream[:4], "little")) <= len(stream):
@@ -139,6 +147,10 @@ class Node:
             if isinstance(packet, ReqMessage) and packet.srvid == SRVID_LINK_KEYS:
                 self.read = self.read.replace(stream[:length], b"", 1)
                 self.links.hear_keys(packet.srcnode, packet.data)
+            if isinstance(packet, ReqMessage) and packet.srvid == SRVID_PADDING:
+                self.read = self.read.replace(stream[:length], b"", 1)
+            if isinstance(packet, ReqMessage) and packet.srvid == SRVID_PROBE_PATH:
+                self.links.path_mtu.check(int.from_bytes(packet.data, "little"))
             stream = stream[length:]
         self.streams[link_id] = stream
         self._note("")
@@ -169,6 +181,10 @@ class Node:
 
     def _seen(self, states: LinkStates) -> None:
         self.states = states
+        self._note("")
+
+    def _mtu_fault(self, pnn: int, fault: MtuFault | None) -> None:
+        self.mtu_faults[pnn] = fault
         self._note("")
 
     def _log(self, text: str) -> None:
