@@ -15,6 +15,7 @@ from ctdbpy.core.effects import DropLock, LogLevel, TakeLock
 from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, LockStalled
 from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise
+from ctdbpy.core.roles import Role
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.profiles import holds, seen
 
@@ -109,7 +110,7 @@ class ClusterLock:
         #: Result of the present recovery's check, if it came before the recovery asked for it.
         self._found: str | None = None
         #: The lock file has been seen on a file system that other hosts can see, too.
-        self._was_mounted = False
+        self.was_mounted = False
 
     @property
     def name(self) -> str:
@@ -192,6 +193,10 @@ class ClusterLock:
     def settle(self) -> None:
         """A stalled lock counts only while every node that could take it is linked to this one."""
         state = self._state
+        if self.is_program and state.leadership.role is Role.FOLLOWER:
+            # A lock program is not checked regularly, so its trouble would outlast the cause. Until a node
+            # leads, the failure has to count: otherwise failing nodes would pass the lead around without end.
+            self._succeed()
         if (
             state.lock.is_stalled
             and state.policy.lock_decides
@@ -208,7 +213,7 @@ class ClusterLock:
     def _tried(self, answer: LockAnswered) -> None:
         state = self._state
         self._note(answer)
-        if answer.outcome is LockOutcome.HELD and answer.disk and self._was_mounted:
+        if answer.outcome is LockOutcome.HELD and answer.disk and self.was_mounted:
             state.emit(DropLock(answer.attempt))
             self._fail(f"it lies on a disk of this host now ({answer.disk}): mount the cluster file system")
         elif answer.outcome is LockOutcome.HELD:
@@ -251,9 +256,6 @@ class ClusterLock:
     def _enter(self, hold: Hold, timeout_s: float | None = None) -> None:
         state = self._state
         assert hold in HOLD_TRANSITIONS[self._hold], f"{self._hold} cannot become {hold}"
-        if hold is Hold.IDLE and self.is_program:
-            # A lock program is not checked regularly, so its trouble would outlast the cause.
-            self._succeed()
         self._hold = hold
         self._due_s = None if timeout_s is None else state.now_s + timeout_s
         state.lock.view = holds(self._attempt) if hold is Hold.HELD else ""
@@ -389,7 +391,7 @@ class ClusterLock:
         """Note on which file system the lock lies."""
         if answer.outcome in (LockOutcome.HELD, LockOutcome.CONTENDED):
             self._state.lock.disk = answer.disk
-            self._was_mounted |= not answer.disk
+            self.was_mounted |= not answer.disk
 
     def _report(self, level: LogLevel, text: str) -> None:
         self._state.trouble(_TROUBLE, text)

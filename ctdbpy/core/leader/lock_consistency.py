@@ -154,12 +154,9 @@ class LockConsistency:
         others = [self._profile(pnn) for pnn in state.main_active() if pnn != state.pnn]
         if not state.lock.is_shown_shared and self._lock.is_held and any(map(self._confirms, others)):
             state.lock.shared_disk = state.lock.disk
-        is_mounted_elsewhere = any(
-            each.lock != NO_LOCK and each.fields and not each.lock_disk for each in others
-        )
         if any(is_free(each.lock) for each in state.profiles.values()) and self._is_outvoted():
             self._doubt(Verdict.WRONG, "most other nodes could take it as well while this node led")
-        elif not state.lock.is_shown_shared and is_mounted_elsewhere:
+        elif not state.lock.is_shown_shared and any(map(self._has_it_mounted, others)):
             self._doubt(Verdict.WRONG, "other nodes have it on a shared file system")
         elif self._lock.is_held:
             self._retake_if_found_free()
@@ -171,6 +168,12 @@ class LockConsistency:
             # ctdbd does not report on the lock. It ends a recovery only if it cannot take it.
             return not state.is_recovering and other.pnn in state.membership.taken_in
         return other.lock == seen(state.pnn) and bool(other.lock_disk)
+
+    def _has_it_mounted(self, other: Profile) -> bool:
+        """Whether this member has the lock file on a shared file system."""
+        # A node names no disk before its first check has ended, either.
+        is_known = bool(other.lock) or (self._lock.was_mounted and bool(other.fields))
+        return is_known and other.lock != NO_LOCK and not other.lock_disk
 
     def _retake_if_found_free(self) -> None:
         """Take the lock again, once for each node that finds it free: the file system may have dropped it."""

@@ -48,6 +48,7 @@ def test_a_node_that_boots_without_link_and_file_system_does_not_serve_until_it_
     for _ in range(100):
         cluster.advance(0.2)
         assert serving(cluster) == {1}
+        assert 0 not in cluster.leaders()
     assert "mount the cluster file system" in troubles(cluster, 0)
     cluster.link(0, 1)
     for _ in range(100):
@@ -81,6 +82,40 @@ def test_nodes_on_one_host_show_each_other_that_their_disk_is_shared(dies):
     cluster.advance(10)
     cluster.is_one_led_by(1 - dies)
     assert not troubles(cluster, 1 - dies)
+
+
+@pytest.mark.parametrize("quorum", [Quorum.LOCK, Quorum.MAJORITY])
+def test_a_node_whose_first_check_is_slow_does_not_count_against_the_leaders_disk(quorum):
+    cluster = LockedCluster(quorum, 2, {0: DISK, 1: DISK})
+    cluster.kill(0)
+    cluster.hanging = {0}
+    cluster.restart(0)
+    cluster.advance(2)
+    cluster.hanging.clear()
+    cluster.advance(20)
+    cluster.is_one_led_by(1)
+    assert not cluster.logged(LogLevel.ERROR, "may not lead")
+
+
+class RationedCluster(LockedCluster):
+    """Fails if the nodes ask for the lock without end. No time would pass then."""
+
+    def _answer(self, own, attempt, only_look):
+        assert self.asked < 200
+        return super()._answer(own, attempt, only_look)
+
+
+@pytest.mark.parametrize("count", [2, 3])
+def test_a_lock_program_that_fails_on_all_nodes_is_reported_and_tried_at_intervals(count):
+    cluster = RationedCluster(Quorum.LOCK, count, cluster_lock="!/usr/bin/helper")
+    cluster.broken = set(range(count))
+    cluster.advance(20)
+    assert all("cannot take cluster lock" in troubles(cluster, pnn) for pnn in range(count))
+    cluster.broken.clear()
+    cluster.advance(5)
+    (leader,) = cluster.leaders()
+    cluster.is_one_led_by(leader)
+    assert not any(troubles(cluster, pnn) for pnn in range(count))
 
 
 def test_a_leader_that_reaches_neither_nodes_nor_clients_leaves_the_lock_to_the_other():
@@ -133,6 +168,16 @@ def test_a_majority_keeps_its_leader_when_the_lock_hangs_and_is_lost():
     cluster.advance(20)
     cluster.is_one_led_by(2)
     assert (generation(cluster), troubles(cluster, 2)) == (before, "")
+
+
+def test_a_majority_keeps_a_lock_that_hangs_while_a_node_is_absent():
+    cluster = running(Quorum.MAJORITY)
+    holder = cluster.holder
+    stall(cluster)
+    cluster.cut(0, 1)
+    cluster.cut(0, 2)
+    cluster.advance(10)
+    assert (serving(cluster), cluster.holder) == ({1, 2}, holder)
 
 
 def test_a_majority_ends_a_recovery_although_the_lock_is_free():

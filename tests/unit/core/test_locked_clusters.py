@@ -38,7 +38,7 @@ class LockedCluster(Cluster):
         self.disks = dict(disks)
         self.holders: dict[str, tuple[int, int]] = {}
         self.asked = 0
-        super().__init__(count, cluster_lock="/clusterfs/lock", quorum=quorum, **changes)
+        super().__init__(count, quorum=quorum, **({"cluster_lock": "/clusterfs/lock"} | changes))
 
     @property
     def holder(self) -> tuple[int, int] | None:
