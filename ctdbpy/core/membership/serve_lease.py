@@ -248,7 +248,8 @@ class ServeLease:
         state = self._state
         if not state.policy.uses_leases or state.own.is_remote:
             return 0.0
-        leaving = [node.pnn for node in state.main_others() if node.is_connected and node.flags & LEAVING]
+        # Also without a link: such a node may still have a lease, and databases that are not frozen.
+        leaving = [node.pnn for node in state.main_others() if node.flags & LEAVING]
         self._leaving_s = {
             pnn: self._leaving_s.get(pnn, state.now_s)
             for pnn in leaving

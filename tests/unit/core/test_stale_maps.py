@@ -7,7 +7,6 @@ from ctdbpy.core.effects import ReplyToNode
 from ctdbpy.core.inputs import (
     LeaseHeld,
     LinkUp,
-    MessageArrived,
     NodeControlArrived,
     PeerState,
     PeerStateChanged,
@@ -16,10 +15,10 @@ from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqControl
-from ctdbpy.wire.srvids import SRVID_LEADER
 from ctdbpy.wire.structures import VnnMap
 from tests.unit.core.delays import DelayingCluster
 from tests.unit.core.fakes import FIRST_GENERATION, Harness, of_kind, several_nodes
+from tests.unit.core.test_election import in_term, leads
 from tests.unit.core.test_fencing import lose, orders
 from tests.unit.core.test_quorum import logged, running
 
@@ -28,13 +27,19 @@ def vnnmap(harness):
     return VnnMap.unpack(harness.ask(Control.GETVNNMAP).data)
 
 
-def test_a_map_that_had_to_wait_does_not_replace_a_later_one():
+def follower_of_node_2():
     follower = Harness(several_nodes(3, 0, quorum=Quorum.MAJORITY))
     for pnn in (1, 2):
         follower.give(LinkUp(pnn))
         follower.give(PeerStateChanged(pnn, PeerState.LIVE, "it is heard"))
     follower.give(LeaseHeld())
-    follower.give(MessageArrived(2, SRVID_LEADER, U32.pack(2)))
+    follower.give(in_term(2, 1))
+    follower.give(leads(2))
+    return follower
+
+
+def test_a_map_that_had_to_wait_does_not_replace_a_later_one():
+    follower = follower_of_node_2()
     # The first map leaves node 1 out, so it has to wait for the end of that node's lease.
     first, later = VnnMap(FIRST_GENERATION, (0, 2)), VnnMap(FIRST_GENERATION + 3, (0, 1, 2))
     for reqid, each in enumerate((first, later)):
@@ -44,6 +49,19 @@ def test_a_map_that_had_to_wait_does_not_replace_a_later_one():
     assert vnnmap(follower) == later
     replies = of_kind(follower.effects, ReplyToNode)
     assert [(reply.reqid, reply.status == 0) for reply in replies] == [(1, True), (0, False)]
+
+
+def test_a_map_that_had_to_wait_is_refused_if_its_leader_has_a_new_term():
+    follower = follower_of_node_2()
+    before, waiting = vnnmap(follower), VnnMap(FIRST_GENERATION, (0, 2))
+    follower.give(NodeControlArrived(2, ReqControl(0, 0, 2, 1, Control.SETVNNMAP, data=waiting.pack())))
+    follower.give(in_term(2, 2))
+    follower.give(leads(2))
+    follower.advance(3)
+    assert vnnmap(follower) == before
+    assert [reply.error for reply in of_kind(follower.effects, ReplyToNode)] == [
+        "the leader's term has ended"
+    ]
 
 
 def test_a_former_leader_does_not_take_its_own_map_that_had_to_wait():
