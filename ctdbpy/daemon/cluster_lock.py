@@ -27,6 +27,8 @@ from ctdbpy.errors import HostError
 from ctdbpy.host.children import Child, Children, split_command
 from ctdbpy.host.lock_helper import LINE_BYTES_MAX
 
+#: No cluster file system takes the locks of a node away that has not answered for less than this.
+SLOW_S: Final = 10.0
 #: A daemon that has been stalled for StallLimit counts as dead. Its helper releases the lock this much later.
 STALL_MARGIN_S: Final = 0.5
 STALL_S_MIN: Final = 1.5
@@ -113,6 +115,7 @@ class ClusterLocks:
     """Carries out TakeLock and DropLock. Calls `step` with the results as inputs.
 
     hang_s: a held lock counts as lost if its file system does not answer for this long.
+    slow_s: after this time it is reported as stalled.
     """
 
     def __init__(
@@ -124,6 +127,7 @@ class ClusterLocks:
         spawn: Callable[[str, Coroutine[Any, Any, None]], object],
         *,
         hang_s: float,
+        slow_s: float = SLOW_S,
         stall_s: float = STALL_S_MIN,
         lease_s: float = LEASE_S,
     ) -> None:
@@ -133,6 +137,7 @@ class ClusterLocks:
         self._log = log
         self._spawn = spawn
         self._limits = (hang_s, stall_s)
+        self._slow_s = slow_s
         self._lease_s = lease_s
         self._working: dict[int, _Helper] = {}
         self._ending: set[_Helper] = set()
@@ -197,7 +202,7 @@ class ClusterLocks:
         if self._working.get(wanted.attempt) is helper:
             helper.disk = str(mount or "")
             hang_s, stall_s = self._limits
-            verb = "look" if wanted.only_look else f"take {hang_s:g} {stall_s:g}"
+            verb = "look" if wanted.only_look else f"take {self._slow_s:g} {hang_s:g} {stall_s:g}"
             helper.process.send(os.fsencode(f"{verb} {self._lock}\n"))
 
     # -- which process ---------------------------------------------------------------------

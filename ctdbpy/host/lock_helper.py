@@ -6,13 +6,13 @@ The lock is an fcntl lock on the file's first byte, like that of upstream's help
 other.
 
 Lines from the daemon                       answers
-take HANG STALL PATH                        `0` the lock is held, `1` another process has it, `3 TEXT` error
+take SLOW HANG STALL PATH                   `0` the lock is held, `1` another process has it, `3 TEXT` error
 look PATH                                   the same without taking it: `0` means that the lock is free
 ping                                        none; must keep coming while the lock is held
 
 While this process holds the lock, a second one uses the file once a second. If that has not worked for
-SLOW_S, this process sends `stalled`, and `answers` when it works again. This process releases the lock, sends
-`lost TEXT` and exits in these cases:
+SLOW seconds, this process sends `stalled`, and `answers` when it works again. This process releases the lock,
+sends `lost TEXT` and exits in these cases:
 - The file was removed or replaced.
 - The file system has not answered for HANG seconds.
 - The daemon has sent nothing for STALL seconds. A stalled daemon must not keep other nodes from leading.
@@ -35,8 +35,6 @@ from collections.abc import Iterator
 from typing import Final
 
 CHECK_INTERVAL_S: Final = 1.0
-#: No cluster file system takes the locks of a node away that has not answered for less than this.
-SLOW_S: Final = 10.0
 #: How often the holder checks these time limits.
 TICK_S: Final = 0.25
 #: A longer tick counts as this much, so that after a pause of the whole host nothing seems to be late.
@@ -125,12 +123,12 @@ def serve(connection: socket.socket) -> None:
                 case "look":
                     answer = HELD if is_free(rest) else CONTENDED
                 case "take":
-                    hang_s, stall_s, path = rest.split(" ", 2)
+                    *limits, path = rest.split(" ", 3)
                     fd = take(path)
                     answer = CONTENDED
                     if fd is not None:
                         _send(connection, HELD)
-                        hold(connection, path, fd, float(hang_s), float(stall_s))
+                        hold(connection, path, fd, tuple(map(float, limits)))
                         return
                 case _:
                     answer = f"{FAILED} unknown request {verb!r}"
@@ -140,11 +138,11 @@ def serve(connection: socket.socket) -> None:
             _send(connection, answer)
 
 
-def hold(connection: socket.socket, path: str, fd: int, hang_s: float, stall_s: float) -> None:
+def hold(connection: socket.socket, path: str, fd: int, limits: tuple[float, ...]) -> None:
     """Hold the lock until the socket closes, or until something is wrong, and report that."""
     checker, words = _start_checker(path, _identity(fd), connection)
     try:
-        reason = _watch(connection, words, path, hang_s, stall_s)
+        reason = _watch(connection, words, path, limits)
     finally:
         os.kill(checker, signal.SIGKILL)
     if reason:
@@ -153,8 +151,9 @@ def hold(connection: socket.socket, path: str, fd: int, hang_s: float, stall_s: 
         _send(connection, f"lost {reason}")
 
 
-def _watch(connection: socket.socket, words: int, path: str, hang_s: float, stall_s: float) -> str:
+def _watch(connection: socket.socket, words: int, path: str, limits: tuple[float, ...]) -> str:
     """Return why the lock must be released; "" if the daemon does not want it any more."""
+    slow_s, hang_s, stall_s = limits
     poll = select.poll()
     poll.register(connection, select.POLLIN)
     poll.register(words, select.POLLIN)
@@ -179,7 +178,7 @@ def _watch(connection: socket.socket, words: int, path: str, hang_s: float, stal
                 return complaint
         if silent_s[words] > hang_s + CHECK_INTERVAL_S:
             return f"the file system of '{path}' has not answered for {hang_s:g} s"
-        if is_stalled is not (silent_s[words] > SLOW_S + CHECK_INTERVAL_S):
+        if is_stalled is not (silent_s[words] > slow_s + CHECK_INTERVAL_S):
             is_stalled = not is_stalled
             _send(connection, "stalled" if is_stalled else "answers")
         if silent_s[connection.fileno()] > stall_s:

@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import textwrap
+import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -19,8 +20,10 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.config.locks import own_disk
 from ctdbpy.core.effects import TakeLock
-from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome
+from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled
+from ctdbpy.daemon import cluster_lock
 from ctdbpy.daemon.cluster_lock import ClusterLocks
 from ctdbpy.daemon.tasks import Tasks
 from ctdbpy.host.children import Children
@@ -37,9 +40,7 @@ needs_debian = pytest.mark.skipif(not os.path.exists(DEBIAN), reason="Debian's c
 class Locks:
     """A `ClusterLocks` with short limits, its inputs for the core, and its log."""
 
-    def __init__(
-        self, lock: str, *, hang_s: float = LIMIT_S, stall_s: float = LIMIT_S, lease_s: float = LIMIT_S
-    ) -> None:
+    def __init__(self, lock: str, **limits: float) -> None:
         self.said: asyncio.Queue[Input] = asyncio.Queue()
         self.logged: list[str] = []
         self.crashes: list[BaseException] = []
@@ -51,9 +52,7 @@ class Locks:
             self.said.put_nowait,
             self.logged.append,
             self.tasks.spawn,
-            hang_s=hang_s,
-            stall_s=stall_s,
-            lease_s=lease_s,
+            **(dict.fromkeys(("slow_s", "hang_s", "stall_s", "lease_s"), LIMIT_S) | limits),
         )
         self.last = 0
 
@@ -285,6 +284,51 @@ def test_a_check_that_another_nodes_lock_blocks_counts_as_a_hanging_file_system(
             assert "has not answered" in await one.lost()
 
     with_file(path, body, hang_s=0.5)
+
+
+def test_a_file_system_that_hangs_for_a_while_is_reported_and_the_lock_stays_held(path: Path) -> None:
+    path.touch()
+
+    async def body(one: Locks, other: Locks) -> None:
+        with path.open("r+b") as file:
+            # The helper's check waits for this byte, as it would for a file system that hangs.
+            fcntl.lockf(file, fcntl.LOCK_EX, 1, 1)
+            assert await one.outcome() is HELD
+            assert await one.hear() == LockStalled(1, is_stalled=True)
+            assert await other.outcome() is CONTENDED
+        assert await one.hear() == LockStalled(1, is_stalled=False)
+        assert await other.outcome() is CONTENDED
+
+    with_file(path, body, nodes=2, slow_s=0.2)
+
+
+def test_the_disk_of_the_lock_is_never_guessed(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """While the lookup of the mount hangs, the attempt hangs. A later attempt has a lookup of its own."""
+    disk = str(own_disk(str(path)) or "")
+    began, may_end = threading.Event(), threading.Event()
+
+    def hanging(_lock: str) -> str:
+        began.set()
+        may_end.wait(LIMIT_S)
+        return "the late disk"
+
+    async def body(one: Locks, other: Locks) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(cluster_lock, "own_disk", hanging)
+            one.locks.take(TakeLock(1))
+            await one.until(began.is_set)
+        try:
+            assert await other.attempt() == LockAnswered(1, HELD, "", disk)
+            # The spare helper is started a second later. A timeout of the lookup would be over by then.
+            await other.until(lambda: len(other.children.running) == 2)
+            assert one.said.empty()
+        finally:
+            may_end.set()
+        assert await one.hear() == LockAnswered(1, CONTENDED, "", "the late disk")
+        one.last = 1
+        assert (await one.attempt(only_look=True)).disk == disk
+
+    with_file(path, body, nodes=2)
 
 
 def test_the_death_of_the_checker_loses_the_lock(path: Path) -> None:
