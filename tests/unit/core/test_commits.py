@@ -196,6 +196,7 @@ def test_an_answer_from_before_a_recovery_ends_no_revocation():
     db_id = harness.attach()
     (sent,) = of_kind(harness.give(RevokeWanted(db_id, b"k", buffer(db_id), (1,))), SendControl)
     state.set_map(state.generation + 1, state.lmasters)
+    state.membership.end_map(state.generation, set(state.lmasters))
     state.set_db_generation(state.databases[db_id], state.generation)
     harness.give(reply(sent))
     assert not harness.records.revocations

@@ -11,8 +11,8 @@ from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.srvids import SRVID_LEADER
-from ctdbpy.wire.structures import Timeval
+from ctdbpy.wire.profiles import Profile, Profiles
+from ctdbpy.wire.srvids import SRVID_LEADER, SRVID_PROFILES
 from tests.unit.core.fakes import of_kind
 from tests.unit.core.test_locked_clusters import LockedCluster, agreed, left_out, running, serving
 
@@ -53,15 +53,16 @@ def test_a_lock_that_is_free_while_the_leader_takes_it_again_does_not_count_agai
 @pytest.mark.parametrize("quorum", [Quorum.MAJORITY, Quorum.LOCK])
 def test_a_leader_that_loses_an_election_leaves_the_lock_to_the_winner(quorum):
     cluster = LockedCluster(quorum)
-    # Node 2 has the best claim, but cannot take the lock at first.
-    cluster.broken = {2}
+    # Node 2 has the best claim, but its file system hangs at first.
+    cluster.hanging = {2}
     cluster.advance(10)
-    cluster.is_one_led_by(1)
-    cluster.broken.clear()
+    (leader,) = cluster.leaders()
+    cluster.is_one_led_by(leader)
+    assert leader != 2
+    cluster.hanging.clear()
     # A leader calls an election if a node without a term says that it leads, too.
-    cluster.nodes[1].node.state.profiles.pop(0)
-    # The lock has failed for node 2, so it has to be fit for longer than the others to have the best claim.
-    cluster.nodes[2].node.components.election._since = Timeval(0, 0)
-    cluster.give(1, MessageArrived(0, SRVID_LEADER, U32.pack(0)))
+    other = 1 - leader
+    cluster.give(leader, MessageArrived(other, SRVID_PROFILES, Profiles((Profile.of(other),)).pack()))
+    cluster.give(leader, MessageArrived(other, SRVID_LEADER, U32.pack(other)))
     cluster.advance(10)
     cluster.is_one_led_by(2)

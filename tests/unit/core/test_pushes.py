@@ -141,6 +141,7 @@ def test_a_copy_that_waits_for_its_chain_is_dropped_in_a_new_generation():
     node.database.locked.add(KEY)
     node.push()
     node.state.set_map(node.state.generation + 1, node.state.lmasters)
+    node.state.membership.end_map(node.state.generation, set(node.state.lmasters))
     for database in node.state.databases.values():
         node.state.set_db_generation(database, node.state.generation)
     node.database.locked.clear()

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import SendMessage
-from ctdbpy.core.inputs import ClockSet, LinkDown, LinkUp, MessageArrived
+from ctdbpy.core.inputs import ClockSet, LinkDown, LinkUp, MessageArrived, Paused
 from ctdbpy.core.node_history import EVENTS_MAX
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
@@ -112,12 +112,16 @@ def test_a_node_that_starts_later_is_told_and_a_lost_one_has_its_link_as_the_rea
 
 def test_a_suspended_node_says_why() -> None:
     cluster = running(2)
-    cluster.nodes[1].node.state.lease.suspended = "only 1 of 2 nodes hears it"
+    reason = "this host was paused for 9.00 s"
+    # The recovery that ends the suspension waits until this node has frozen its database.
+    assert cluster.ask(1, Control.DB_ATTACH, b"test.tdb\0")[0] == 0
+    cluster.nodes[1].hold_jobs = True
+    cluster.give(1, Paused(9.0))
     cluster.advance(2)
-    assert why(cluster, 0, 1)[-1] == (NodeFlag(0), 1, "only 1 of 2 nodes hears it")
-    cluster.nodes[1].node.state.lease.suspended = ""
+    assert why(cluster, 0, 1)[-1] == (NodeFlag(0), 1, reason)
+    cluster.release(1)
     cluster.advance(2)
-    assert all(text != "only 1 of 2 nodes hears it" for _, _, text in why(cluster, 0, 1))
+    assert all(text != reason for _, _, text in why(cluster, 0, 1))
 
 
 def test_reasons_of_upstreams_nodes_come_from_the_leader() -> None:

@@ -1,14 +1,29 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""All reasons for a recovery, and a cluster that needs none."""
+"""The leader's next action, all reasons for a recovery, and a cluster that needs none."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import combinations
 from typing import Any
 
 import pytest
 
-from ctdbpy.core.leader.supervisor import NodeView, lmasters_of, reason_to_recover
+from ctdbpy.core.leader.supervisor import (
+    POLL_S,
+    ClusterView,
+    FenceNodes,
+    HoldBack,
+    Idle,
+    NodeView,
+    ReclaimRecords,
+    Recover,
+    StopRemoteNodes,
+    Wait,
+    lmasters_of,
+    next_action,
+    reason_to_recover,
+)
 from ctdbpy.wire.constants import Capability, NodeFlag, RecoveryMode
 
 NODES = ((0, "10.0.0.1"), (1, "10.0.0.2"))
@@ -59,3 +74,66 @@ def test_without_any_lmaster_the_leader_is_lmaster() -> None:
     nobody = tuple(view(pnn, capabilities=Capability.RECMASTER, lmasters=(0,)) for pnn in (0, 1))
     assert lmasters_of(nobody, 0) == (0,)
     assert reason_to_recover(0, nobody, "", may_compare=True) == ""
+
+
+def action(**changes):
+    """What node 0 does as the leader of a consistent cluster with these changes."""
+    return next_action(replace(ClusterView(0, (view(0), view(1)), frozenset({0, 1})), **changes))
+
+
+#: What comes before a wanted recovery, the most urgent first: a change of the view, and its action.
+RULES = {
+    "held back": ({"held_back": ((1, 30),)}, HoldBack(((1, 30),))),
+    "members changed": ({"active": frozenset({0})}, Wait(0.0)),
+    "missing link": ({"mesh_wait_s": 0.7}, Wait(0.7)),
+    "returning link": ({"relink_wait_s": 0.4}, Wait(0.4)),
+    "unshown lock": ({"lock_is_unshown": True}, Wait(POLL_S)),
+    "remote nodes serve": ({"remotes_are_stopped": False}, StopRemoteNodes("because")),
+    "remote lease": ({"remote_lease_s": 3.0}, Wait(3.0)),
+    "lost node": ({"unfenced": (2,)}, FenceNodes((2,))),
+    "only remote nodes lost": ({"reclaim_reason": "because"}, ReclaimRecords()),
+    "members unknown": ({"knows_members": False}, Wait(POLL_S)),
+}
+#: The rules that apply even if no recovery is needed.
+ALWAYS = ("held back", "members changed", "missing link")
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_a_rule_comes_before_the_recovery(rule):
+    changes, expected = RULES[rule]
+    assert action(wanted="because", **changes) == expected
+
+
+def test_of_two_rules_the_more_urgent_one_decides():
+    for (first, expected), (second, _) in combinations(RULES.values(), 2):
+        assert action(wanted="because", **first, **second) == expected, (first, second)
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_most_rules_apply_only_if_a_recovery_is_needed(rule):
+    changes, expected = RULES[rule]
+    assert action(**changes) == (expected if rule in ALWAYS else Idle())
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, Idle()),
+        ({"wanted": "own", "remote_reason": "remote", "agreement_reason": "quorum"}, Recover("own", (0, 1))),
+        ({"remote_reason": "remote", "agreement_reason": "quorum"}, Recover("remote", (0, 1))),
+        ({"agreement_reason": "quorum"}, Recover("quorum", (0, 1))),
+        ({"wanted": "own", "reclaim_reason": "remote"}, Recover("own", (0, 1))),
+        ({"wanted": "own", "mesh_wait_s": 0.2, "relink_wait_s": 0.4}, Wait(0.4)),
+        ({"nodes": (view(0), view(1, generation=8)), "may_compare": False}, Idle()),
+        (
+            {"nodes": (view(0), view(1, recmode=RecoveryMode.ACTIVE)), "members": frozenset({0})},
+            Recover("node 1 joins", (0, 1)),
+        ),
+        (
+            {"nodes": (view(0), view(1, flags=NodeFlag.BANNED)), "active": frozenset({0}), "wanted": "own"},
+            Recover("own", (0,)),
+        ),
+    ],
+)
+def test_a_recovery_has_the_first_reason_and_the_active_lmasters(changes, expected):
+    assert action(**changes) == expected
