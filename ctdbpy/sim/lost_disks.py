@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from ctdbpy.core.records.descent import continued
 from ctdbpy.core.records.histories import history_text
 from ctdbpy.core.records.rosters import Roster
+from ctdbpy.core.state import Quorum
 from ctdbpy.sim.clients import COUNTER
 from ctdbpy.sim.lineage import LAST_KEY
 from ctdbpy.sim.node import SimNode
@@ -57,7 +58,10 @@ class LostDisks:
 
     def empty_disk(self, node: SimNode) -> None:
         """A node restarts with a new disk."""
-        self._restart(node, "an empty disk", lambda: LocalDisk(), misleads=False)
+        # Nodes that all have empty disks cannot know that they are not a new cluster.
+        others = [each for each in self._cluster.nodes if each is not node]
+        may_begin = node.quorum is not Quorum.MAJORITY or not all(each.local_disk.history for each in others)
+        self._restart(node, "an empty disk", LocalDisk, misleads=may_begin)
 
     def old_disk(self, node: SimNode) -> None:
         """A node restarts from a snapshot."""
