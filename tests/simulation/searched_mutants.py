@@ -23,11 +23,16 @@ FINDS = {
     "the end of a lease is ignored": "3-majority rest first=isolate",
     "a minority may lead": "3-majority rest first=isolate",
     "a generation is used again": "3-majority rest first=crash",
-    "the cluster lock is not taken": "2-lock cold",
     "any disk has the lock": "2-lock rest first=cut first=unmount",
     "a suspended node stays so": "3-majority rest first=isolate",
     "stale copies count": "3-majority rest first=pause",
     "a recovery never ends": "2-lock cold",
+    "a copy that loses is not kept": "2-lock rest first=cut ends=power",
+    "kept copies are not reported": "2-lock rest first=foreign_disk",
+    "the highest number wins": "2-lock rest first=foreign_disk",
+    "a wiped copy counts as empty": "2-lock rest first=stop ends=wipe",
+    "a booted node does not wait": "2-lock rest first=power ends=blackout",
+    "an ancestor is kept": "2-lock rest first=stop",
 }
 #: A checker or an invariant has to notice. Any other exception may only show that the mutant is outdated.
 _FOUND = re.compile(r"^FAILED: (\w+): .*?--replay ([^\n]*)", re.MULTILINE | re.DOTALL)

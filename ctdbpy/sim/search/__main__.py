@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
 from ctdbpy.sim.search.bounds import FULL, SMALL, Bound
-from ctdbpy.sim.search.faults import FAULTS
+from ctdbpy.sim.search.faults import GROUPS
 from ctdbpy.sim.search.paths import HOLD_S, Move, Path
 from ctdbpy.sim.search.tree import Outcome, follow, search
 
@@ -56,7 +56,8 @@ def _replay(path: Path, moves: Sequence[Move]) -> int:
 
 
 def _search_all(bounds: Iterable[Bound], jobs: int, *, keeps_going: bool) -> int:
-    print(f"faults: {', '.join(FAULTS)}")
+    for name, group in GROUPS.items():
+        print(f"{name}: {', '.join(group)}")
     print(f"a path goes on for {HOLD_S} s after its last move, then is repaired and must come to rest")
     print(f"{'paths':>6} {'states':>9} {'steps':>6} {'CPU s':>6}  bound", flush=True)
     total = Outcome()

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.sim.search.choices import Choice
-from ctdbpy.sim.search.faults import FAULTS
+from ctdbpy.sim.search.faults import FAULTS, GROUPS
 from ctdbpy.sim.search.paths import SETUPS, STARTS
 
 _FINER: Final = (Choice.FIRST, Choice.ENDS, Choice.CHANGES, Choice.STEPS)
@@ -15,7 +15,7 @@ _FINER: Final = (Choice.FIRST, Choice.ENDS, Choice.CHANGES, Choice.STEPS)
 
 @dataclass(frozen=True, slots=True)
 class Level:
-    """The choices for one move of a path: `steps`, or `steps=crash,cut` for only these faults."""
+    """The choices for one move of a path: `steps`, or `steps=crash,links` for these faults and groups."""
 
     choice: Choice
     only: tuple[str, ...] = ()
@@ -28,16 +28,21 @@ class Level:
         """The opposite of `str`. Raises `ValueError`."""
         choice, _, names = text.partition("=")
         only = tuple(names.split(",")) if names else ()
-        if unknown := [name for name in only if name not in FAULTS]:
+        if unknown := [name for name in only if name not in (*FAULTS, *GROUPS)]:
             raise ValueError(f"there is no fault {unknown[0]!r}, only {', '.join(FAULTS)}")
         return cls(Choice(choice), only)
+
+    @property
+    def faults(self) -> set[str]:
+        """The names of the faults that it tries."""
+        return {name for word in self.only or GROUPS for name in GROUPS.get(word, (word,))}
 
     def includes(self, other: Level) -> bool:
         """True if this level tries each move that the other one tries."""
         if Choice.DELAYS in (self.choice, other.choice):
             return self.choice is other.choice
         is_finer = _FINER.index(self.choice) >= _FINER.index(other.choice)
-        return is_finer and set(other.only or FAULTS) <= set(self.only or FAULTS)
+        return is_finer and other.faults <= self.faults
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,29 +75,32 @@ def _table(*rows: str) -> tuple[Bound, ...]:
     return tuple(map(Bound.parse, rows))
 
 
-_OF_LOCK: Final = ",".join(name for name, fault in FAULTS.items() if fault.needs_lock)
-
 #: For the gate: 20 s of CPU time at most.
 SMALL: Final = _table(
-    "2-lock cold first",
+    "2-lock cold first=nodes,links,lock",
     "2-lock rest first",
-    "2-lock rest first=cut first",
-    "3-majority rest first",
-    f"3-majority-lock rest first={_OF_LOCK}",
+    "2-lock rest first=cut first=lock",
+    "3-majority rest first=nodes,links",
+    "3-majority-lock rest first=lock",
 )
 #: Ten minutes of CPU time at most.
 FULL: Final = _table(
-    "2-lock rest first changes",
-    "2-lock cold steps",
-    "2-lock cold delays",
-    "2-lock rest steps",
+    "2-lock rest first=nodes,links,lock ends=nodes,links,lock,repair",
+    "2-lock rest first=power,stop,cut ends=data",
+    "2-lock rest first ends=power",
+    "2-lock rest first=power,cut,lock_lost changes=nodes,links,lock,repair",
     "2-lock rest first=crash,power,cut,lock_lost delays",
-    "3-majority cold changes",
-    "3-majority rest steps=power,cut",
-    "3-majority rest first ends",
+    "2-lock rest steps=power,cut,reset",
+    "2-lock cold changes=nodes,links,lock",
+    "2-lock cold steps=power,pause,cut_one_way,reset,lock_lost",
+    "2-lock cold delays",
+    "3-majority rest first=nodes,links ends=power,pause,stop,cut,cut_one_way,repair",
+    "3-majority rest first=power,stop ends=wipe,blackout",
+    "3-majority rest first",
     "3-majority rest first=power delays",
-    "3-majority-lock cold first",
-    f"3-majority-lock rest first={_OF_LOCK} ends=power,isolate",
-    "3-lock cold first",
-    "3-lock rest first first=power,lock_lost",
+    "3-majority cold changes=power,pause,cut,reset",
+    "3-majority-lock rest first=lock ends=power",
+    "3-majority-lock cold first=nodes,links,lock",
+    "3-lock rest first=nodes,links,lock first=power,lock_lost",
+    "3-lock cold first=nodes,links,lock",
 )

@@ -28,10 +28,10 @@ class Choice(Enum):
     DELAYS = "delays"
 
 
-def scout(path: Path, choice: Choice, only: Collection[str] = ()) -> list[Move]:
+def scout(path: Path, choice: Choice, only: Collection[str] = FAULTS) -> list[Move]:
     """Run the path until its repair. Returns its possible next moves, in the order of their steps.
 
-    only: names of the only faults to try; empty: all.
+    only: names of the faults to try.
     """
     watch = _Watch(path)
     if choice is Choice.DELAYS:
@@ -39,7 +39,7 @@ def scout(path: Path, choice: Choice, only: Collection[str] = ()) -> list[Move]:
     candidates = [
         (name, pnns)
         for name, fault in FAULTS.items()
-        if (not only or name in only) and (path.setup.has_lock or not fault.needs_lock)
+        if name in only and (path.setup.has_lock or not fault.needs_lock)
         if name != "repair" or any(move.name in FAULTS for move in path.moves)
         for pnns in fault.target.among(len(path.nodes))
     ]
@@ -143,6 +143,7 @@ class _Watch:
             state.leadership,
             state.generation,
             state.is_recovering,
+            state.lock.is_stalled,
             bool(state.lease.suspended),
             tuple(state.connected()),
             self._path.lock.holder == node.pnn,

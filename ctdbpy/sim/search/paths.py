@@ -7,9 +7,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.core.roles import Leadership
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.clients import Client, own_key
-from ctdbpy.sim.cluster import DATABASE, PERSISTENT, REST_LIMIT_S, Cluster
+from ctdbpy.sim.cluster import DATABASE, HARMLESS, PERSISTENT, REST_LIMIT_S, Cluster
 from ctdbpy.sim.node import SimNode
 from ctdbpy.sim.search.faults import FAULTS
 from ctdbpy.sim.search.timing import Timing
@@ -44,7 +45,7 @@ SETUPS: Final = {
     "3-majority-lock": Setup(3, Quorum.MAJORITY),
     "3-lock": Setup(3, Quorum.LOCK),
 }
-#: cold: all nodes boot at once, for the first time. rest: they serve, and have committed a transaction.
+#: cold: all nodes boot at once, for the first time. rest: they serve, and have committed two transactions.
 STARTS: Final = ("cold", "rest")
 
 
@@ -89,6 +90,8 @@ class Path(Cluster):
         self._end_s = 0.0
         self._is_peace = False
         self._served_s = 0.0
+        #: Of the node that leads at the start, if that is at rest.
+        self._first_leadership: Leadership | None = None
 
     @property
     def command(self) -> str:
@@ -100,15 +103,21 @@ class Path(Cluster):
         for node in self.nodes:
             node.boot()
         self._look()
-        if self._names[1] == "rest":
+        if self._names[1] == "cold":
+            self.faults.lost_disks.take_snapshots()
+        else:
             self.come_to_rest()
-            has_committed = self.world.run_until(
-                lambda: bool(self.committed_in) and self._is_answered(), HOLD_S
-            )
-            assert has_committed, "the cluster is at rest, but commits no transaction"
-            self.committed_in.clear()
+            self._commit_once()
+            self.faults.lost_disks.take_snapshots()
+            self._commit_once()
+            self._first_leadership = self.nodes[self.nodes[0].node.state.leader].node.state.leadership
         self._end_s = self.world.now_s + HOLD_S
         self.world.advance()
+
+    def _commit_once(self) -> None:
+        has_committed = self.world.run_until(lambda: bool(self.committed_in) and self._is_answered(), HOLD_S)
+        assert has_committed, "the cluster is at rest, but commits no transaction"
+        self.committed_in.clear()
 
     @property
     def is_over(self) -> bool:
@@ -161,22 +170,39 @@ class Path(Cluster):
         self.faults.mend()
         self.world.run_until(lambda: self._is_answered() and not self.unrest(), REST_LIMIT_S)
         self.come_to_rest(0.0)
+        self.history.keeps_all = HARMLESS.issuperset(move.name for move in self.moves)
         for checker in self.checkers:
             checker.at_rest()
 
     def _check_service(self) -> None:
-        """A cluster at rest rides out one fault. A majority also rides out those of the lock's storage."""
-        faults = [FAULTS[move.name] for move in self.moves if move.name not in (LATE, RESENT, "repair")]
+        """A cluster at rest rides out one fault, and keeps its leader unless the fault hits that node.
+
+        For a majority, faults of the lock's storage do not count.
+        """
+        faults = [move for move in self.moves if move.name not in (LATE, RESENT, "repair")]
         if self.quorum is Quorum.MAJORITY:
-            faults = [fault for fault in faults if not fault.is_of_storage]
-        if self._names[1] == "rest" and len(faults) <= 1 and self._served_s < self._end_s - HOLD_S / 2:
+            faults = [move for move in faults if not FAULTS[move.name].is_of_storage]
+        first = self._first_leadership
+        if first is None or len(faults) > 1 or any(FAULTS[move.name].is_outage for move in faults):
+            return
+        if self._served_s < self._end_s - HOLD_S / 2:
             raise self._others.fail(f"too few nodes have served in the last {HOLD_S / 2} s before the repair")
+        is_hit = any(move.numbers == (first.leader,) for move in faults)
+        if not is_hit and self.nodes[first.leader].node.state.leadership != first:
+            raise self._others.fail(f"the term of leader n{first.leader} has ended, but no fault has hit it")
 
     def _is_answered(self) -> bool:
         return all(program.asked_s is None for program in self._programs if program.lives)
 
+    def is_commit_due(self, node: SimNode) -> bool:
+        """True if the node's generation has had no transaction since the last fault. A wipe leaves none."""
+        is_wiped = bool(self.moves) and self.moves[-1].name == "wipe"
+        return not is_wiped and node.node.state.generation not in self.committed_in
+
     def _look(self) -> None:
-        needed = len(self.nodes) // 2 + 1 if self.quorum is Quorum.MAJORITY else 1
+        # The holder of the lock may serve alone, but not because it loses large packets.
+        by_majority = self.quorum is Quorum.MAJORITY or (self.network.mtus.limits and len(self.nodes) > 2)
+        needed = len(self.nodes) // 2 + 1 if by_majority else 1
         if sum(map(_serves, self.nodes)) >= needed:
             self._served_s = self.world.now_s
         if not self._is_peace:
@@ -193,7 +219,7 @@ class Path(Cluster):
                 self._programs.append(_Writer(self.world, node, DATABASE, own, self._changed, (0.0, 0.0)))
             if (node, _Committer) not in running:
                 committer = _Committer(self.world, node, PERSISTENT, self._turn, self._committed)
-                committer.committed_in = self.committed_in
+                committer.path = self
                 self._programs.append(committer)
 
 
@@ -213,20 +239,20 @@ class _Writer(Client):
 
 
 class _Committer(Transactor):
-    """Commits a transaction if its node's generation has had none since the last fault."""
+    """Commits a transaction whenever the path says that one is due."""
 
     think_s = (0.0, 0.0)
-    committed_in: set[int]
+    path: Path
 
     def pause(self, _seconds: float, act: Callable[[], None]) -> None:
         self.later(LOOK_S, act)
 
     def _try(self) -> None:
-        if self.lives and self.node.node.state.generation in self.committed_in:
+        if self.lives and not self.path.is_commit_due(self.node):
             self._next()
         else:
             super()._try()
 
     def _commit(self) -> None:
-        self.committed_in.add(self.node.node.state.generation)
+        self.path.committed_in.add(self.node.node.state.generation)
         super()._commit()

@@ -117,7 +117,7 @@ def _scout(path: Path, level: Level | None) -> tuple[Outcome, list[Move]]:
 
     def run() -> None:
         if level is not None:
-            moves.extend(scout(path, level.choice, level.only))
+            moves.extend(scout(path, level.choice, level.faults))
         path.finish()
 
     return _checked(path, run), moves
