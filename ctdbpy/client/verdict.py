@@ -22,10 +22,10 @@ SUSPENDED: Final = "suspended"
 TROUBLE: Final = "trouble"
 #: Part of the leader's text if recoveries keep failing.
 FAILING: Final = "recoveries fail"
-#: Part of a node's text if it cannot lead for lack of the lock.
-NO_LOCK: Final = "cannot take cluster lock"
-#: Part of a node's text if its lock is slow, or lies on a local disk.
-_LOCK_IS_USELESS: Final = r"cluster lock .*does not answer|does not serve: cluster lock"
+#: Part of a node's text if it cannot take the lock, if that is slow, or if it lies on a local disk.
+_LOCK_IS_USELESS: Final = r"cannot take cluster lock|cluster lock .*does not answer|not serve: cluster lock"
+#: Part of such a text if the nodes serve without the lock.
+_LOCK_IS_OPTIONAL: Final = "not needed to serve"
 #: Part of the leader's text while it waits for a node that may have newer persistent databases.
 STALE: Final = "databases may be stale"
 #: Part of a remote node's text if it reaches no node of the main site.
@@ -150,25 +150,29 @@ def _outage(sight: Sight) -> Iterator[Finding]:
     if present and not (sight.is_recovering or all(still.values())):
         return
     whys = [why for found in still.values() for why in found]
-    stale = [text for node in present for text in sight.said(node.pnn, TROUBLE) if STALE in text]
-    if stale:
+    troubles = [text for node in present for text in sight.said(node.pnn, TROUBLE)]
+    # The asked node's own lock comes first.
+    locked = [
+        text
+        for text in sorted(troubles, key=lambda text: text not in sight.said(sight.pnn, TROUBLE))
+        if re.search(_LOCK_IS_USELESS, text) and _LOCK_IS_OPTIONAL not in text
+    ]
+    if stale := [text for text in troubles if STALE in text]:
         whys, still = stale, {}
     elif not present:
         whys = ["all nodes that can be reached are stopped or banned"]
+    elif locked and (sight.leader is None or not (whys or any(FAILING in text for text in troubles))):
+        # A suspension names what began the outage. The lock is why it lasts.
+        still, whys = {}, [f"no node leads: {locked[0].removeprefix('this node does not serve: ')}"]
     elif not whys:
         failed = [event.text for event in sight.events if event.kind in ("recovery", "blame")]
         # The leader's reason comes last, because the last one is shown: it is the most precise.
-        failed += [text for node in present for text in sight.said(node.pnn, TROUBLE) if FAILING in text]
+        failed += [text for text in troubles if FAILING in text]
         up = sum(not _is_gone(node) for node in sight.nodes)
-        troubles = [text for node in present for text in sight.said(node.pnn, TROUBLE)]
-        if useless := [text for text in troubles if re.search(_LOCK_IS_USELESS, text)]:
-            whys = useless
-        elif 2 * up <= len(sight.nodes) and sight.leader is None:
+        if 2 * up <= len(sight.nodes) and sight.leader is None:
             whys = [f"{up} of {len(sight.nodes)} nodes {'is' if up == 1 else 'are'} up, and no node leads"]
         elif failed:
             whys = [f"the recovery does not succeed: {failed[-1]}"]
-        elif locked := [text for text in troubles if NO_LOCK in text]:
-            whys = [f"no node leads: {locked[0]}"]
         else:
             whys = ["no node leads"]
     # If the asked node itself is suspended, its own reason is the most precise.
@@ -338,6 +342,8 @@ _OF_FLAGS: Final = {
     ),
 }
 
+_CHECK_THE_LOCK: Final = "check the lock's file system or service"
+
 #: Patterns in the texts of reasons, and how to repair what they name.
 _HINTS: Final = (
     (r"of \d+ nodes (is|are) up", "start ctdbpyd on the other nodes, or repair their network"),
@@ -361,15 +367,21 @@ _HINTS: Final = (
         r"what nodes need to serve",
         "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
     ),
-    (r"cluster lock.*mount the cluster file system", "mount the cluster file system on that node"),
+    (r"reaches neither other nodes nor clients", "look at the cables, cards and switches of that node"),
     (
-        r"cluster lock.*(slow or hangs|has not answered|do(es)? not end)",
-        "check the lock's file system or service; if it is only slow, raise 'cluster lock timeout'",
+        r"cluster lock.*(mount the cluster file system|lies on a disk of this host)",
+        "mount the cluster file system on that node",
     ),
     (
-        r"cluster lock",
+        r"cluster lock.*(no answer within|has not answered for)",
+        f"{_CHECK_THE_LOCK}; if it is only slow, raise 'cluster lock timeout'",
+    ),
+    (r"cluster lock.*daemon has been stalled", "see in that node's log what has stalled its daemon"),
+    (
+        r"cluster lock.*(is free|take it as well|holds it|the same on all nodes|names none)",
         "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",
     ),
+    (r"cluster lock", _CHECK_THE_LOCK),
     (r"UDP port \d+ is blocked", "open that UDP port between the private addresses of the nodes"),
     (
         r" 4379|blocked",

@@ -321,7 +321,7 @@ class ClusterLock:
             self._log(LogLevel.WARNING, f"checking {self.name} failed: {why}")
             if not self.is_program:
                 state.lock.fails = True
-                state.trouble(_TROUBLE, f"cannot take {self.name}: {why}")
+                self._set_trouble(f"cannot take {self.name}: {why}")
         if check.waited:
             self._resolve(check, reason)
         elif check.is_patrol:
@@ -394,8 +394,13 @@ class ClusterLock:
             self.was_mounted |= not answer.disk
 
     def _report(self, level: LogLevel, text: str) -> None:
-        self._state.trouble(_TROUBLE, text)
+        self._set_trouble(text)
         self._log(level, text)
+
+    def _set_trouble(self, text: str) -> None:
+        # `client.verdict` knows by these words that the lock does not explain an outage.
+        remark = "" if self._state.policy.needs_lock else " (not needed to serve: a majority decides)"
+        self._state.trouble(_TROUBLE, text + remark)
 
     def _log(self, level: LogLevel, text: str) -> None:
         """Log a problem that may repeat with every attempt. The same text is logged once per LOG_AGAIN_S."""

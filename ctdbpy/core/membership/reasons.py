@@ -250,11 +250,14 @@ class SelfReports:
 
 
 def _why_suspended(state: State) -> str:
-    """Why this node is suspended, "" if it is not. If nodes are missing for a majority, that comes first."""
+    """Why this node is suspended, "" if it is not. What keeps it from a quorum comes first."""
     if state.lease.suspended and state.own.is_remote:
         if any(node.is_connected for node in state.main_others()):
             return state.lease.suspended
         return f"site '{state.own.site}' is cut off from the main site '{state.sites.main}'"
+    needs_leader = state.lease.suspended and state.leader == UNKNOWN_PNN and not state.is_inactive
+    if needs_leader and state.policy.lock_decides and (obstacle := state.obstacle_to_leading()):
+        return f"this node may not lead: {obstacle} ({state.lease.suspended})"
     if not state.lease.suspended or not state.policy.leases_from_majority:
         return state.lease.suspended
     total, up = len(state.main_others()) + 1, sum(node.is_connected for node in state.main_others()) + 1

@@ -14,6 +14,8 @@ from ctdbpy.wire.structures import Iface, NodeEntry, Reason, SockAddr
 ONE, TWO = "192.0.2.11", "192.0.2.12"
 UP, DOWN = Iface("eth1", 1, 0), Iface("eth1", 0, 0)
 MINORITY = "1 of 3 nodes is up, 2 are needed (leader 1 cannot be reached: the connection was closed)"
+HANGS = "cluster lock '/c' does not answer: its file system or its service is slow or hangs"
+UNKILLABLE = "cannot take cluster lock '/c': cannot end 4 old lock helpers (processes 5, 6, 7, 8): they hang"
 
 
 def sight(*flags: NodeFlag, **more: object) -> Sight:
@@ -149,7 +151,33 @@ CAUSES = {
     "one node is suspended": (
         sight(reasons=(said(2, "the cluster lock is lost: EIO", kind=SUSPENDED),)),
         "WARNING: node 2 is suspended: the cluster lock is lost: EIO",
-        "make the cluster lock one file",
+        "check the lock's file system or service",
+    ),
+    "the lock hangs, and nodes were suspended before": (
+        sight(
+            reasons=(said(0, "no lease", kind=SUSPENDED), said(1, HANGS, kind=TROUBLE)),
+            leader=None,
+            is_recovering=True,
+        ),
+        f"ERROR: no node serves: no node leads: {HANGS}",
+        "check the lock's file system or service",
+    ),
+    "the lock hangs, but it is the majority that is missing": (
+        sight(
+            NodeFlag(0),
+            GONE,
+            GONE,
+            reasons=(said(0, f"{HANGS} (not needed to serve: a majority decides)", kind=TROUBLE),),
+            leader=None,
+            is_recovering=True,
+        ),
+        "ERROR: no node serves, as far as node 0 can see: 1 of 3 nodes is up, and no node leads",
+        "start ctdbpyd on nodes 1, 2",
+    ),
+    "lock helpers hang": (
+        sight(reasons=(said(1, UNKILLABLE, kind=TROUBLE),)),
+        f"WARNING: node 1: {UNKILLABLE}",
+        "check the lock's file system or service",
     ),
 }
 
