@@ -264,3 +264,17 @@ def test_other_daemons_get_no_link_over_such_a_path(
         assert not any("its link is up" in scene.log(host) for host in lab.nodes)
         repair(lab, "n2")
         serve(*lab.nodes)
+
+
+@pytest.mark.long
+def test_a_router_that_reports_its_mtu_is_no_fault() -> None:
+    with configured(4, members=3) as scene:
+        lab, nodes = scene.lab, scene.cluster.hosts
+        shell(lab, "n3", "cd /proc/sys/net/ipv4; echo 1 >ip_forward; echo 0 | tee conf/*/send_redirects")
+        shell(lab, "n3", "ip route add 10.77.0.3 dev priv0 mtu lock 1200")
+        for host in ("n0", "n1"):
+            shell(lab, host, "ip route add 10.77.0.3 via 10.77.0.4")
+        start(scene, *nodes)
+        serve_large(scene, *nodes)
+        assert "mtu 1200" in shell(lab, "n0", "ip route get 10.77.0.3 from 10.77.0.1")
+        assert not any("MTU" in scene.log(host) for host in nodes)
