@@ -7,7 +7,7 @@ begins with such segments. The handshake shows that small packets pass, and the 
 acknowledges the segments, whichever daemon runs there and however busy it is.
 
 A node probes before it makes a link, and when TCP retransmits on a link without progress.
-docs/decisions/024-links-need-packets-of-full-size.md gives the reasons.
+docs/decisions/025-links-need-packets-of-full-size.md gives the reasons.
 """
 
 from __future__ import annotations
