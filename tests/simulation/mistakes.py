@@ -8,8 +8,9 @@ from dataclasses import replace
 
 import pytest
 
+from ctdbpy.core.components import Components
 from ctdbpy.core.effects import JobKind, StartJob, UpdateGuard
-from ctdbpy.core.facts import Membership
+from ctdbpy.core.facts import LockFacts, Membership
 from ctdbpy.core.failover import run as run_of_addresses
 from ctdbpy.core.failover.addresses import Addresses
 from ctdbpy.core.fencing import fencing
@@ -23,6 +24,7 @@ from ctdbpy.core.leader.agreeing import Agreeing
 from ctdbpy.core.leader.cluster_lock import ClusterLock
 from ctdbpy.core.leader.control_round import ControlRound
 from ctdbpy.core.leader.election import Election
+from ctdbpy.core.leader.leader_loop import LeaderLoop
 from ctdbpy.core.leader.lock_consistency import LockConsistency
 from ctdbpy.core.leader.rebuild import Rebuild
 from ctdbpy.core.leader.recovery import Recovery
@@ -32,6 +34,7 @@ from ctdbpy.core.membership.links import Links
 from ctdbpy.core.membership.profiles import NodeProfiles
 from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.membership.serve_lease import ServeLease
+from ctdbpy.core.policies import Policy
 from ctdbpy.core.quorum import Agreement
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.serving import Serving
@@ -52,6 +55,11 @@ from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire import packets
 from ctdbpy.wire.disk_slots import GivenUp, Slot
 from ctdbpy.wire.records import RecBuffer, RecordHeader
+
+
+def without_invariants(patch: pytest.MonkeyPatch) -> None:
+    """For a mistake that a node's own asserts would stop before its checker could notice it."""
+    patch.setattr(Components, "validate_membership", lambda _self: None)
 
 
 class KeepsTheFirstCopy(Merge):
@@ -125,6 +133,7 @@ def rsn_stays(patch: pytest.MonkeyPatch) -> None:
 
 
 def lease_is_ignored(patch: pytest.MonkeyPatch) -> None:
+    without_invariants(patch)
     patch.setattr(SimGuard, "lease_is_over", lambda _self: False)
     patch.setattr(ServeLease, "suspend", lambda _self, _reason: None)
 
@@ -138,16 +147,18 @@ def minority_may_lead(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(SimGuard, "tell", tell)
     patch.setattr(State, "has_majority", True)
+    a_winner_needs_no_votes(patch)
 
 
 def everybody_leads(patch: pytest.MonkeyPatch) -> None:
-    def best_is_own(self: Election) -> None:
-        if self._ends_s is not None and self._state.can_lead():
-            self._state.leader = self._state.pnn
-            self._end()
+    patch.setattr(Election, "_winner", lambda self: self._state.pnn)
+    patch.setattr(Election, "_announcement_arrived", lambda _self, _source, _data: None)
+    a_winner_needs_no_votes(patch)
 
-    patch.setattr(Election, "_judge", best_is_own)
-    patch.setattr(Election, "_leader_heard", lambda _self, _source, _data: None)
+
+def a_winner_needs_no_votes(patch: pytest.MonkeyPatch) -> None:
+    """A part of other mistakes. Alone it only deposes a live leader, which no checker forbids."""
+    patch.setattr(Policy, "is_elected_by", lambda _self, _voters: True)
 
 
 def generation_is_used_again(patch: pytest.MonkeyPatch) -> None:
@@ -155,7 +166,18 @@ def generation_is_used_again(patch: pytest.MonkeyPatch) -> None:
 
 
 def lock_is_not_taken(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ClusterLock, "is_needed", property(lambda _self: False))
+    without_invariants(patch)
+    patch.setattr(Policy, "needs_lock", False)
+    patch.setattr(ClusterLock, "acquire", lambda _self: None)
+    patch.setattr(ClusterLock, "_may_check", False)
+
+
+def a_local_lock_need_not_be_shown(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(LockFacts, "is_shown_shared", True)
+
+
+def a_stalled_lock_is_trusted(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(ClusterLock, "stalled", lambda _self, _stall: None)
 
 
 def calls_are_forgotten(patch: pytest.MonkeyPatch) -> None:
@@ -207,7 +229,9 @@ def answer_is_lost(patch: pytest.MonkeyPatch) -> None:
 
 
 def suspended_for_ever(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ServeLease, "recovered", lambda _self: None)
+    without_invariants(patch)
+    right = ServeLease.recovered
+    patch.setattr(ServeLease, "recovered", lambda self: self._state.lease.suspended or right(self))
 
 
 def addresses_outlive_the_lease(patch: pytest.MonkeyPatch) -> None:
@@ -236,6 +260,7 @@ def who_is_silent_is_harmless(patch: pytest.MonkeyPatch) -> None:
 
 
 def nobody_remembers_who_serves(patch: pytest.MonkeyPatch) -> None:
+    without_invariants(patch)
     nobody = property(lambda _self: set(), lambda _self, _serving: None)
     patch.setattr(Membership, "may_serve", nobody)
 
@@ -284,7 +309,13 @@ def a_watchdog_acts_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_lock_is_never_doubted(patch: pytest.MonkeyPatch) -> None:
+    async def fence_at_once(self: LeaderLoop, lost: tuple[int, ...]) -> None:
+        await self._fencing.let_give_up(lost)
+        if lost := self._fencing.lost(lost):
+            await self._fencing.fence(lost)
+
     patch.setattr(ClusterLock, "paused", lambda _self, _seconds: None)
+    patch.setattr(LeaderLoop, "_fence", fence_at_once)
 
 
 def each_node_goes_by_its_own_files(patch: pytest.MonkeyPatch) -> None:

@@ -324,6 +324,21 @@ TABLE: tuple[Mutant, ...] = (
         odd_locks=True,
     ),
     Mutant(
+        "a local lock need not be shown",
+        mistakes.a_local_lock_need_not_be_shown,
+        ("LeaderHoldsLock", *_TWO_SIDES),
+        ("boot_unmounted",),
+        2,
+        odd_locks=True,
+    ),
+    Mutant(
+        "a stalled lock is trusted",
+        mistakes.a_stalled_lock_is_trusted,
+        (*_TWO_SIDES, "OneDmaster"),
+        ("lock_evicts", "isolate"),
+        2,
+    ),
+    Mutant(
         "who is left out stays out",
         mistakes.who_is_left_out_stays_out,
         ("ComesToRest",),
