@@ -94,7 +94,7 @@ FULL: Final = _table(
     "2-lock cold changes=nodes,links,lock",
     "2-lock cold steps=power,pause,cut_one_way,reset,lock_lost",
     "2-lock cold delays",
-    "3-majority rest first=nodes,links ends=power,pause,stop,cut,cut_one_way,repair",
+    "3-majority rest first=nodes,links ends=power,pause,cut,repair",
     "3-majority rest first=power,stop ends=wipe,blackout",
     "3-majority rest first",
     "3-majority rest first=power delays",
