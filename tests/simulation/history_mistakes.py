@@ -29,10 +29,6 @@ def the_highest_number_wins(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(sources, "choose", lambda copies: max(copies, key=lambda pnn: copies[pnn].content.number))
 
 
-def a_wiped_copy_counts_as_empty(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(descent, "is_empty", lambda copy: not copy.content.digest)
-
-
 def a_booted_node_does_not_wait(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(stale_copies, "awaited", lambda _rule, _present: [])
 

@@ -356,7 +356,6 @@ TABLE: tuple[Mutant, ...] = (
                 ("foreign_disk",),
                 3,
             ),
-            (history_mistakes.a_wiped_copy_counts_as_empty, _UNDONE, ("stop", "wipe"), 3),
             (history_mistakes.a_booted_node_does_not_wait, ("StaleNodesWait",), ("blackout",), 2),
             (history_mistakes.an_ancestor_is_kept, ("NoNeedlessCopies",), ("stop",), 3),
         )

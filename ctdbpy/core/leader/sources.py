@@ -130,7 +130,7 @@ class Sources:
         state, relation = self._asking.state, compare(copy, winner)
         # If no node knows more than the numbers, these have to do.
         seems_outdated = not winner.history.epochs and copy.content.number < winner.content.number
-        if relation.is_loss and records and not seems_outdated:
+        if relation.is_loss and records and copy.content != winner.content and not seems_outdated:
             try:
                 await self._histories.keep(state.databases[db_id], pnn, copy.content, relation, records)
             except StoreError as error:

@@ -53,8 +53,11 @@ def compare(one: Copy, other: Copy) -> Relation:
     if is_empty(other):
         return Relation.DESCENDANT
     fork = _last_common(one.history, other.history)
+    if one.content == other.content and not fork:
+        return Relation.SAME
     is_covered, covers = _covers(other, one, fork), _covers(one, other, fork)
     if is_covered != covers:
+        # Even with the same content: a restore has to stay in the history.
         return Relation.ANCESTOR if is_covered else Relation.DESCENDANT
     if one.content == other.content:
         return Relation.SAME

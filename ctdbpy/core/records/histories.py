@@ -171,7 +171,7 @@ class Histories:
         relation = compare(own, coming)
         if entry.announced is None and self._seems_outdated(own, content):
             relation = Relation.ANCESTOR
-        if relation.is_loss:
+        if relation.is_loss and content != own.content:
             await self.keep(database, state.pnn, own.content, relation)
         if entry.announced is not None:
             return coming

@@ -80,6 +80,11 @@ CASES = {
     ),
     "a file copied in after a shutdown": (booted(shut_down(BASE), OTHER.content), LATER, Relation.UNKNOWN),
     "a file copied in after a crash": (booted(BASE, OTHER.content), recovered(BASE, 11), Relation.DIVERGED),
+    "the same records from an earlier release": (
+        booted(shut_down(LATER)),
+        Copy(LATER.content),
+        Relation.SAME,
+    ),
     "no histories": (Copy(BASE.content), Copy(LATER.content), Relation.UNKNOWN),
     "no histories, but the same records": (Copy(BASE.content), Copy(BASE.content), Relation.SAME),
 }
