@@ -25,7 +25,7 @@ _FREEZES = ("long_pause", "isolate", "power", "revive")
 _CHANGES = ("resize_in_trouble", "lock_lost", "isolate", "restart")
 _TWO_SIDES = ("MinorityStands", "NoLostWrites", "TransactionsLast")
 _TWO_OWNERS = ("OneDmaster", "NoLostWrites", "RsnRises")
-_DIVERGING = ("blackout", "accept_stale", "isolate", "lock_lost")
+_DIVERGING = ("blackout", "accept_stale", "isolate", "lock_lost", "revive")
 _UNDONE = ("StaleNodesWait", "NothingVanishes", "TransactionsLast")
 _DEATHS = ("crash", "power", "restart", "recover", "revive")
 
@@ -346,18 +346,23 @@ TABLE: tuple[Mutant, ...] = (
         odd_locks=True,
     ),
     *(
-        Mutant(patch.__name__.replace("_", " "), patch, checkers, (*faults, "revive"), nodes)
+        Mutant(patch.__name__.replace("_", " "), patch, checkers, faults, nodes)
         for patch, checkers, faults, nodes in (
             (history_mistakes.a_copy_that_loses_is_not_kept, ("NothingVanishes",), _DIVERGING, 2),
-            (history_mistakes.kept_copies_are_not_reported, ("NothingVanishes",), ("foreign_disk",), 3),
+            (
+                history_mistakes.kept_copies_are_not_reported,
+                ("NothingVanishes",),
+                ("foreign_disk", "revive"),
+                3,
+            ),
             (
                 history_mistakes.the_highest_number_wins,
                 ("MembersKeepTheirCopy", *_UNDONE),
-                ("foreign_disk",),
+                ("foreign_disk", "revive"),
                 3,
             ),
             (history_mistakes.a_booted_node_does_not_wait, ("StaleNodesWait",), ("blackout",), 2),
-            (history_mistakes.an_ancestor_is_kept, ("NoNeedlessCopies",), ("stop",), 3),
+            (history_mistakes.an_ancestor_is_kept, ("NoNeedlessCopies",), ("stop", "revive"), 3),
         )
     ),
     *(

@@ -9,6 +9,7 @@ from ctdbpy.sim.checkers import persistent_value
 from ctdbpy.sim.cluster import Cluster
 from ctdbpy.sim.lost_disks import HISTORY_FAULTS
 from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.node_host import SimNodeHost
 from ctdbpy.sim.records import LocalDisk
 from ctdbpy.sim.runs import Wanted, one
 from ctdbpy.wire.controls import Control
@@ -249,6 +250,24 @@ def test_a_foreign_machine_with_more_commits_loses_and_keeps_its_copy(blackout: 
         # The foreign machine would not wait: it was the last of its own cluster.
         member.boot()
     assert stage.end() == [["foreign"], []]
+
+
+def test_a_commit_waits_for_the_history_file_and_a_failover_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = Stage(2)
+    lost, survivor = stage.nodes
+    stage.pause()
+    write, held = SimNodeHost.keep_history, []
+    monkeypatch.setattr(SimNodeHost, "keep_history", lambda *arguments: held.append(arguments))
+    lost.power_off()
+    stage.serve(survivor)
+    before = len(stage.cluster.lineage.acknowledged)
+    stage.cluster.start_programs()
+    stage.cluster.world.run(2.0)
+    assert len(stage.cluster.lineage.acknowledged) == before
+    (arguments,) = held
+    write(*arguments)
+    stage.commit(survivor)
+    assert len(held) == 1
 
 
 def test_a_disk_from_a_snapshot_is_only_outdated() -> None:
