@@ -277,7 +277,7 @@ TABLE: tuple[Mutant, ...] = (
         ("long_pause", "isolate", "lock_lost"),
         2,
         fencing=True,
-        first=22,
+        first=31,
     ),
     *(
         Mutant(name, patch, _TWO_SIDES, _CHANGES, 2, resizing=True, first=first)
