@@ -191,18 +191,16 @@ class ClusterLock:
             self.retake(f"this host was paused for {seconds:.2f} s")
 
     def settle(self) -> None:
-        """A stalled lock counts only while every node that could take it is linked to this one."""
+        """A stalled lock counts only while all nodes of the main site are linked to this one."""
         state = self._state
         if self.is_program and state.leadership.role is Role.FOLLOWER:
             # A lock program is not checked regularly, so its trouble would outlast the cause. Until a node
             # leads, the failure has to count: otherwise failing nodes would pass the lead around without end.
             self._succeed()
-        if (
-            state.lock.is_stalled
-            and state.policy.lock_decides
-            and (rival := state.absent_rival()) is not None
-        ):
-            self.retake(f"it does not answer, and node {rival}, which cannot be reached, may have taken it")
+        if state.lock.is_stalled and state.policy.lock_decides:
+            # A stall may last for minutes, so even a node that has shut down may be back by now.
+            if absent := [node.pnn for node in state.main_others() if not node.is_connected]:
+                self.retake(f"it does not answer, and node {absent[0]}, which cannot be reached, may have it")
 
     def _try(self) -> None:
         state = self._state

@@ -218,6 +218,15 @@ def test_a_leader_whose_lock_hangs_stops_when_it_loses_a_node_that_may_take_it()
     assert serving(cluster) == {0}
 
 
+def test_a_leader_whose_lock_hangs_does_not_count_on_a_node_to_stay_down():
+    cluster = running(Quorum.LOCK, 2)
+    cluster.kill(0)
+    cluster.advance(2)
+    stall(cluster)
+    cluster.advance(1)
+    assert not serving(cluster)
+
+
 def test_a_leader_that_was_paused_does_not_trust_its_lock():
     cluster = running(Quorum.LOCK, 2)
     cluster.holder = None
