@@ -39,7 +39,7 @@ FINDS = {
     "a copy that loses is not kept": "2-lock rest first=cut ends=power",
     "kept copies are not reported": "2-lock rest first=foreign_disk",
     "the highest number wins": "2-lock rest first=foreign_disk",
-    "a wiped copy counts as empty": "2-lock rest first=stop ends=wipe",
+    "wiped-copy-counts-as-empty": "2-lock rest first=stop ends=wipe",
     "a booted node does not wait": "2-lock rest first=power ends=blackout",
     "an ancestor is kept": "2-lock rest first=stop",
 }
