@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -16,12 +17,15 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
+from tests.cluster.committer import Committers
 from tests.cluster.history import problems
 from tests.cluster.run import Run
 
 _ROOT = Path(__file__).resolve().parents[2]
 #: The commit of release 0.1.0.
 _FIRST_RELEASE = "4e77a80ecfe08a02e0b6924a5ba271b64508e7ca"
+#: A release whose nodes have no terms, and whose persistent databases have no history.
+_RELEASE_WITHOUT_TERMS = "2f96ca836264275a06cdae771e29f60b1dc5e2ef"
 _ADDRESSES = [f"10.78.0.{number}" for number in range(200, 203)]
 _SCRIPT = '#!/bin/sh\necho "$1" >>/tmp/events\n'
 #: Helpers that always run. The daemon starts others when there is work for them.
@@ -35,7 +39,7 @@ def _install(package: Path, target: Path) -> None:
 
 
 class Site:
-    """Three nodes with public addresses, event scripts, and clients at work."""
+    """Nodes with public addresses, event scripts, and clients at work."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
@@ -128,18 +132,20 @@ def test_daemons_keep_running_when_their_package_is_replaced() -> None:
 
 @pytest.fixture(scope="module")
 def first_release() -> Path:
-    """The tree of the first release, compiled once and kept."""
-    kept = _ROOT / ".dev" / f"release-{_FIRST_RELEASE[:7]}"
+    return _release(_FIRST_RELEASE)
+
+
+def _release(commit: str) -> Path:
+    """The tree of a release, compiled once and kept."""
+    kept = _ROOT / ".dev" / f"release-{commit[:7]}"
     if kept.exists():
         return kept
     draft = kept.with_suffix(f".{os.getpid()}")
     draft.mkdir(parents=True)
-    archive = subprocess.run(
-        ["git", "archive", _FIRST_RELEASE], cwd=_ROOT, stdout=subprocess.PIPE, check=False
-    )
+    archive = subprocess.run(["git", "archive", commit], cwd=_ROOT, stdout=subprocess.PIPE, check=False)
     if archive.returncode:
         draft.rmdir()
-        pytest.skip("this clone does not have the commit of the first release")
+        pytest.skip(f"this clone does not have commit {commit}")
     subprocess.run(["tar", "x"], cwd=draft, input=archive.stdout, check=True)
     with (draft / "build.log").open("wb") as log:
         build = [sys.executable, "setup.py", "build_ext", "--inplace"]
@@ -273,3 +279,113 @@ def test_the_first_release_is_upgraded_to_secure_links_while_clients_write(first
         )
         assert log.read_text().count("refused the link with node 2") == 1
         rolling.cluster.wait_healthy(["n0", "n1"])
+
+
+class Mixed:
+    """Nodes of two releases, each with a client that commits all the time, also while its daemon restarts."""
+
+    def __init__(self, lab: Lab, release: Path) -> None:
+        self.lab = lab
+        self.cluster = Site(lab).cluster
+        self.commits = Committers(self.cluster)
+        self.releases: dict[str, Path] = {}
+        self.needless_copies: list[str] = []
+        self._start_all(release)
+
+    def change(self, host: str, release: Path) -> None:
+        """Restart one node with this release, as in docs/operations.md."""
+        self._control(host, "node", "drain", "--wait", "--yes")
+        self.cluster.stop(host)
+        self.commits.wait_for_commits(*self._others(host))
+        self._start(host, release)
+        self.lab.wait_for(host, "ctdb runstate RUNNING")
+        self._control(host, "node", "resume", "--wait")
+        self.wait_all_well()
+
+    def change_all_at_once(self, release: Path) -> None:
+        """Stop all nodes and start this release, so that it has only the files that the other one wrote."""
+        self.commits.kill()
+        for host in self.lab.nodes:
+            self.cluster.stop(host)
+        self._start_all(release)
+
+    def kill_a_leader_of_each_release(self) -> None:
+        """The node that has run for longest leads next, so each node has its turn."""
+        spared = set(self.releases.values())
+        for _ in range(2 * len(self.lab.nodes)):
+            leader = self.cluster.leader("n0")
+            self.cluster.kill(leader)
+            self.commits.wait_for_commits(*self._others(leader))
+            self.commits.assert_none_lost(*self._others(leader))
+            self.cluster.start(leader)
+            self.wait_all_well()
+            spared.discard(self.releases[leader])
+            if not spared:
+                return
+        pytest.fail(f"no node of {spared} has led")
+
+    def wait_all_well(self) -> None:
+        """Wait until all nodes commit, and none has a warning. Then no commit may be missing."""
+        self.cluster.wait_healthy()
+        self.commits.wait_for_commits(*self.lab.nodes)
+        self._dismiss_unknown_copies()
+        for host in self.lab.nodes:
+            self.lab.wait_for(host, self._command(host, "status", "--check"), timeout_s=60)
+        self.commits.assert_none_lost(*self.lab.nodes)
+
+    def _dismiss_unknown_copies(self) -> None:
+        """A node that leaves during a commit is one commit behind or ahead of the others.
+
+        If it returns without a history, no digest shows that, and its copy is kept although nothing is lost.
+        """
+        for host in self.lab.nodes:
+            if kept := list(self.lab.path(host, "/var/lib/ctdb/persistent").glob("*.unknown.*Z")):
+                self.needless_copies += [each.name for each in kept]
+                self._control(host, "db", "dismiss", "--node", host[1:])
+
+    def _start(self, host: str, release: Path) -> None:
+        self.releases[host] = release
+        self.cluster.install(host, str(release))
+        self.cluster.start(host)
+
+    def _start_all(self, release: Path) -> None:
+        for host in self.lab.nodes:
+            self._start(host, release)
+        self.cluster.wait_healthy()
+        self.commits.start(*self.lab.nodes)
+        self.wait_all_well()
+
+    def _others(self, host: str) -> list[str]:
+        return [each for each in self.lab.nodes if each != host]
+
+    def _command(self, host: str, *words: str) -> str:
+        """The shell command that runs the `ctdbctl` of the host's release."""
+        program = [sys.executable, "-P", "-m", "ctdbpy.cli", *words]
+        return shlex.join(["env", f"PYTHONPATH={self.releases[host]}", *program])
+
+    def _control(self, host: str, *words: str) -> None:
+        self.lab.shell(host, self._command(host, *words))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("nodes", [2, 3], ids=["lock", "majority"])
+def test_no_commit_is_lost_in_an_upgrade_and_back_while_leaders_of_both_releases_die(nodes: int) -> None:
+    old = _release(_RELEASE_WITHOUT_TERMS)
+    with Lab(nodes=nodes, clients=0, cluster="fuse") as lab:
+        mixed = Mixed(lab, old)
+        for release in (_ROOT, old):
+            first, *rest = lab.nodes
+            mixed.change(first, release)
+            mixed.kill_a_leader_of_each_release()
+            for host in rest:
+                mixed.change(host, release)
+        for release in (_ROOT, old, _ROOT):
+            mixed.change_all_at_once(release)
+        for host in lab.nodes:
+            log = mixed.cluster.log_end(host, lines=100_000)
+            assert "link is refused" not in log
+            assert "defect" not in log
+            assert "Traceback" not in log
+    if mixed.needless_copies:
+        pytest.xfail(f"no commit is lost, but status has warned of {mixed.needless_copies}")
