@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-import ctdbpy
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
 from tests.cluster.test_upgrade import first_release as first_release
 
+_ROOT = Path(__file__).resolve().parents[2]
 _PERSISTENT = "/var/lib/ctdb/persistent"
 _USERS = ("both", "anna", "bert")
 
@@ -48,7 +48,7 @@ class Pair:
 
     def control(self, host: str, *words: str, check: bool = True) -> str:
         program = [sys.executable, "-m", "ctdbpy.cli", *words]
-        return self.lab.run(host, program, timeout_s=120, check=check).stdout
+        return self.lab.run(host, program, timeout_s=120, check=check, env={"PYTHONPATH": str(_ROOT)}).stdout
 
     def says(self, host: str, words: str) -> str:
         """Wait until `status` has these words, and return it."""
@@ -163,13 +163,12 @@ def test_nodes_of_an_earlier_release_leave_no_copy_unless_they_have_diverged(
         pair.cluster.start(host)
         pair.cluster.wait_healthy()
 
-    ours = Path(ctdbpy.__file__).parents[1]
     # There and back, with a commit while each node is away. The node that stays is the leader.
     for host, other, release in (
         ("n1", "n0", first_release),
         ("n0", "n1", first_release),
-        ("n1", "n0", ours),
-        ("n0", "n1", ours),
+        ("n1", "n0", _ROOT),
+        ("n0", "n1", _ROOT),
     ):
         restart(host, release, partial(pair.add, other, "anna"))
         assert pair.users(host) == {"both", "anna"}
