@@ -197,10 +197,11 @@ class ClusterLock:
             # A lock program is not checked regularly, so its trouble would outlast the cause. Until a node
             # leads, the failure has to count: otherwise failing nodes would pass the lead around without end.
             self._succeed()
-        if state.lock.is_stalled and state.policy.lock_decides:
-            # A stall may last for minutes, so even a node that has shut down may be back by now.
-            if absent := [node.pnn for node in state.main_others() if not node.is_connected]:
-                self.retake(f"it does not answer, and node {absent[0]}, which cannot be reached, may have it")
+        if not state.lock.is_stalled or not state.policy.lock_decides:
+            return
+        # A stall may last for minutes, so even a node that has shut down may be back by now.
+        if absent := [node.pnn for node in state.main_others() if not node.is_connected]:
+            self.retake(f"it does not answer, and node {absent[0]}, which cannot be reached, may have it")
 
     def _try(self) -> None:
         state = self._state

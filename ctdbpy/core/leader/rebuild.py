@@ -93,7 +93,7 @@ class Rebuild(ControlRound):
     ) -> None:
         super().__init__(state, runner, routing, generation, limits)
         self._jobs = jobs
-        self._sources = Sources(self, routing, histories, nodes)
+        self.sources = Sources(self, routing, histories, nodes)
         #: For the copy of a banned or stopped node that wins: `limits` has too little time for a whole copy.
         self._patient = ControlRound(state, runner, routing, generation, side=0xFF)
         self._nodes = nodes
@@ -148,7 +148,7 @@ class Rebuild(ControlRound):
         prepared = [self._prepare(pnn, wanted, table, pnn in sources, srvid) for pnn in self._nodes]
         saved = [self._save(pnn, wanted, table) for pnn in left if pnn not in self._nodes]
         outside = [self._add_outside(pnn, wanted, table) for pnn in sources if pnn not in self._nodes]
-        told = [self.in_order(pnn, history, at_once=True) for pnn in self._sources.ours if history]
+        told = [self.in_order(pnn, history, at_once=True) for pnn in self.sources.ours if history]
         await self.runner.gather("prepare", [table.begun(), *prepared, *saved, *outside, *told])
         count = await table.spread(self._others, srvid)
         await self._confirm(wanted, count)
@@ -176,7 +176,7 @@ class Rebuild(ControlRound):
 
     async def _source(self, db_id: int) -> tuple[int, Copy]:
         """The one node whose copy of a persistent or replicated database counts, and that copy."""
-        best, winner = await self._sources.choose(db_id)
+        best, winner = await self.sources.choose(db_id)
         is_blank = is_empty(winner)
         for pnn, fetched in self._remote.items():
             if (copy := fetched.copies.get(db_id)) is None:
@@ -187,7 +187,7 @@ class Rebuild(ControlRound):
             if (is_current or is_blank) and copy.number > winner.content.number and pnn in self.state.linked:
                 ahead = Copy(Content(copy.number))
                 if has_histories(self.state, pnn):
-                    ahead = await self._sources.describe(pnn, db_id)
+                    ahead = await self.sources.describe(pnn, db_id)
                 if not ahead.history.epochs or knows_replacements(ahead, winner):
                     best, winner = pnn, ahead
             if is_current and theirs == self._latest([best], db_id) and copy.number <= winner.content.number:

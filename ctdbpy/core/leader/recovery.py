@@ -239,7 +239,8 @@ class Recovery:
             if stored:
                 await self._rebuild_all(rebuild, nodes, stored)
             return
-        wanted = _union(await rebuild.all(nodes, Control.GET_DBMAP))
+        maps = {**await rebuild.all(nodes, Control.GET_DBMAP), **await rebuild.sources.maps_of_inactive()}
+        wanted = [each for each in _union(maps) if not each.is_volatile or each.holders[0] in nodes]
         began_s = state.now_s
         counts = await self._rebuild_all(rebuild, nodes, wanted)
         state.log(

@@ -11,6 +11,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from ctdbpy.core.leader.control_round import ControlRound, Failed, decode_reply
@@ -58,6 +59,15 @@ class Sources:
         current = up_to_date(holdings(state))
         #: Banned or stopped nodes, if only they have the last commits.
         self._inactive = [] if current.intersection(nodes) else sorted(current)
+
+    async def maps_of_inactive(self) -> dict[int, Reply]:
+        """By pnn: the databases of banned or stopped nodes that alone have the last commits.
+
+        Members with empty disks know of no database, and would otherwise make each one anew.
+        """
+        call = partial(self._routing.call, opcode=Control.GET_DBMAP, timeout_s=INACTIVE_S)
+        answers = {pnn: call(pnn) for pnn in self._inactive}
+        return {pnn: reply for pnn, answer in answers.items() if (reply := await answer).is_good}
 
     async def choose(self, db_id: int) -> tuple[int, Copy]:
         """The node whose copy wins, and that copy. The database is in a transaction. Raises Failed."""
