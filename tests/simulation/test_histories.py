@@ -196,6 +196,20 @@ def test_a_resumed_node_fetches_the_copy_of_the_node_that_was_stopped_last() -> 
     assert stage.end() == [[], []]
 
 
+def test_a_node_with_an_empty_disk_fetches_the_databases_of_a_stopped_node() -> None:
+    stage = Stage(2)
+    stopped, emptied = stage.nodes
+    stage.pause()
+    stage.cluster.faults.set_stopped(stopped, True)
+    stage.cluster.node_gone(stopped)
+    stage.serve(emptied)
+    stage.disks.empty_disk(emptied)
+    stage.until(lambda: emptied.is_up)
+    stage.serve(emptied)
+    assert persistent_value(emptied) == persistent_value(stopped) > 0
+    assert stage.end() == [[], []]
+
+
 def test_a_node_that_was_cut_off_takes_over_at_once_when_the_leader_dies() -> None:
     stage = Stage(2)
     leader, other = sorted(stage.nodes, key=lambda node: not node.node.state.is_leader)
