@@ -56,12 +56,13 @@ class Sources:
         self._others = [pnn for pnn in nodes if pnn not in self.ours]
         #: Nodes without histories that have served together with this one until now.
         self._fellows = set(state.membership.taken_in if state.membership.trusted_generations else ())
-        current = up_to_date(holdings(state))
-        #: Banned or stopped nodes, if only they have the last commits.
-        self._inactive = [] if current.intersection(nodes) else sorted(current)
+        present = holdings(state)
+        inactive = [pnn for pnn, each in present.items() if pnn not in nodes and each.roster]
+        #: Banned or stopped nodes that have served, if no member is known to have the last commits.
+        self._inactive = [] if up_to_date(present).intersection(nodes) else inactive
 
     async def maps_of_inactive(self) -> dict[int, Reply]:
-        """By pnn: the databases of banned or stopped nodes that alone have the last commits.
+        """By pnn: the databases of banned or stopped nodes that may have the best copies.
 
         Members with empty disks know of no database, and would otherwise make each one anew.
         """
