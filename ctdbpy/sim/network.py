@@ -225,7 +225,7 @@ class Network:
         now_s = self._world.now_s
         return any(now_s < self._refused_s.get(pair, 0.0) for pair in ((one, other), (other, one)))
 
-    def _try(self, source: int, target: int) -> None:
+    def _try(self, source: int, target: int, *, is_answer: bool = False) -> None:
         node, peer = self.nodes[source], self.nodes[target]
         if self._wanted.get((source, target)) != node.life or not node.is_up:
             return
@@ -236,11 +236,11 @@ class Network:
         answers = peer.is_up and not peer.is_held and self._wanted.get((target, source)) == peer.life
         reachable = self.mtus.admits(source, target) and reachable
         if reachable and answers and not (self._refused_s and self._is_refused(source, target)):
-            self._connect(node, peer)
+            self._connect(node, peer, is_answer=is_answer)
         else:
             node.later(RETRY_S, lambda: self._try(source, target))
 
-    def _connect(self, node: SimNode, peer: SimNode) -> None:
+    def _connect(self, node: SimNode, peer: SimNode, *, is_answer: bool) -> None:
         old = self._of(node.pnn, peer.pnn)
         if old is not None and old.in_open and old.to_life == peer.life:
             # The peer has not noticed yet that the old connection is gone.
@@ -252,7 +252,9 @@ class Network:
         peer.records.add_link(connection.in_id, node.pnn, False)
         back = self._of(peer.pnn, node.pnn)
         if back is None or not (back.out_open and back.in_open):
-            self._try(peer.pnn, node.pnn)
+            # If an answer has replaced an old connection, the peer has closed its own, and retries later.
+            if not is_answer:
+                self._try(peer.pnn, node.pnn, is_answer=True)
         elif (back.from_life, back.to_life) == (peer.life, node.life):
             # Over a long line, a handshake takes a round trip.
             wait_s = 2 * self._travel_s(node.pnn, peer.pnn)
