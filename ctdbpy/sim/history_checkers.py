@@ -56,18 +56,27 @@ class StaleNodesWait(LineageChecker):
         self._served: set[tuple[int, int]] = set()
         #: Commits that the cluster was allowed to go on without.
         self._left: set[int] = set()
+        self._members: frozenset[int] = frozenset()
+        #: A cut-off node has taken over from nodes that served without it. Both sides seem to be the last.
+        self._is_forked = False
 
     def recovered(self, generation: Generation) -> None:
         history = self.history
         members = [history.nodes[pnn] for pnn in sorted(generation.members)]
         is_failover = any((node.pnn, node.life) in self._served for node in members)
         self._served |= {(node.pnn, node.life) for node in members}
+        is_whole = len(members) == len(history.main)
+        if any(node.is_removed for node in history.nodes):
+            # An administrator who deletes a node gives up the commits that only that node has.
+            self._left |= self.missing(_copies([node for node in history.nodes if not node.is_removed]))
         lacking = self.missing(_copies(members)) - self._left
         # Once two copies have diverged, a booted node cannot know which of them counts.
         is_excused = history.may_be_stale or self._left or self._destroyed
-        if members and lacking and not is_excused and (len(members) == len(history.main) or not is_failover):
+        if members and lacking and not is_excused and (is_whole or not (is_failover or self._is_forked)):
             raise self.fail(f"generation {generation.number} lacks the commits {sorted(lacking)}")
         self._left |= lacking
+        has_forked = bool(self._members) and self._members.isdisjoint(generation.members)
+        self._is_forked, self._members = (self._is_forked or has_forked) and not is_whole, generation.members
 
 
 class MembersKeepTheirCopy(Checker):
