@@ -64,6 +64,8 @@ class StaleNodesWait(LineageChecker):
         history = self.history
         members = [history.nodes[pnn] for pnn in sorted(generation.members)]
         is_failover = any((node.pnn, node.life) in self._served for node in members)
+        # Added nodes that meet none of the others cannot know that they are not a new cluster.
+        are_new = generation.members.isdisjoint(pnn for pnn, _life in self._served)
         self._served |= {(node.pnn, node.life) for node in members}
         is_whole = len(members) == len(history.main)
         if any(node.is_removed for node in history.nodes):
@@ -71,7 +73,7 @@ class StaleNodesWait(LineageChecker):
             self._left |= self.missing(_copies([node for node in history.nodes if not node.is_removed]))
         lacking = self.missing(_copies(members)) - self._left
         # Once two copies have diverged, a booted node cannot know which of them counts.
-        is_excused = history.may_be_stale or self._left or self._destroyed
+        is_excused = history.may_be_stale or are_new or self._left or self._destroyed
         if members and lacking and not is_excused and (is_whole or not (is_failover or self._is_forked)):
             raise self.fail(f"generation {generation.number} lacks the commits {sorted(lacking)}")
         self._left |= lacking
