@@ -10,14 +10,17 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
-from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk
 from ctdbpy.store.tdb import NOSYNC, Tdb
+
+if TYPE_CHECKING:
+    # Workers load this module, and pathlib would slow their start.
+    from pathlib import Path
 
 _NAME: Final = re.compile(r"(.+)\.\d+\.(?:diverged|foreign|unknown|corrupted)\.\d{14}\.\d+Z(?:\.dismissed)?")
 _DISMISSED: Final = ".dismissed"
@@ -34,7 +37,7 @@ def keep_file(tdb: Tdb, stem: str) -> str:
         # Read by libtdb's descriptor: closing a second one would release this process's locks.
         while chunk := os.pread(tdb.fileno(), _CHUNK, file.tell()):
             file.write(chunk)
-    return os.fspath(path)
+    return path
 
 
 def keep_records(tdb: Tdb, stem: str, buffer: bytes, db_id: int) -> str:
@@ -44,12 +47,12 @@ def keep_records(tdb: Tdb, stem: str, buffer: bytes, db_id: int) -> str:
         Tdb.open(draft, hash_size=tdb.hash_size, flags=NOSYNC) as kept,
     ):
         bulk.push(kept, buffer, db_id=db_id, is_volatile=False, pnn=0)
-    return os.fspath(path)
+    return path
 
 
 def database_of(path: str | os.PathLike[str]) -> str:
     """The name of the database of which this is a kept copy, "" if the file is not named like one."""
-    found = _NAME.fullmatch(Path(path).name)
+    found = _NAME.fullmatch(os.path.basename(path))
     return found[1] if found else ""
 
 
@@ -67,25 +70,30 @@ def dismiss(directory: Path, name: str) -> None:
 
 
 @contextmanager
-def _new_file(tdb: Tdb, stem: str) -> Iterator[tuple[Path, Path]]:
+def _new_file(tdb: Tdb, stem: str) -> Iterator[tuple[str, str]]:
     """A draft to write, and the name that it gets when it is on disk."""
-    directory = Path(tdb.path).parent
-    path = directory / f"{stem}.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z"
-    draft = directory / f".{stem}.part"
+    directory = os.path.dirname(os.path.abspath(tdb.path))
+    path = f"{directory}/{stem}.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z"
+    draft = f"{directory}/.{stem}.part"
     try:
-        draft.unlink(missing_ok=True)
+        _remove(draft)
         try:
             yield draft, path
             _sync(draft)
-            draft.rename(path)
+            os.rename(draft, path)
         finally:
-            draft.unlink(missing_ok=True)
+            _remove(draft)
         _sync(directory)
     except OSError as error:
-        raise StoreError(f"cannot write {os.fspath(path)!r}: {error.strerror}") from error
+        raise StoreError(f"cannot write {path!r}: {error.strerror}") from error
 
 
-def _sync(path: Path) -> None:
+def _remove(path: str) -> None:
+    with suppress(FileNotFoundError):
+        os.unlink(path)
+
+
+def _sync(path: str | Path) -> None:
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
