@@ -47,6 +47,7 @@ from ctdbpy.wire.extensions import (
     reason_text,
 )
 from ctdbpy.wire.fences import FenceState, FenceStates, Silence, Silences
+from ctdbpy.wire.histories import Content, Copy, DbHistory, History
 from ctdbpy.wire.misc import (
     EchoData,
     GLock,
@@ -101,8 +102,11 @@ __all__ = [
     "ConfigurationReport",
     "ConfigurationRequest",
     "Connection",
+    "Content",
+    "Copy",
     "DbGeneration",
     "DbGenerations",
+    "DbHistory",
     "DbIdEntry",
     "DbIdMap",
     "DbStatistics",
@@ -117,6 +121,7 @@ __all__ = [
     "FenceStates",
     "GLock",
     "GLockRecord",
+    "History",
     "HotKey",
     "Iface",
     "IfaceList",

@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 
 from ctdbpy.wire import codecs, events, histories, packets, sites, structures
 from ctdbpy.wire.codecs import Codec, Structure, StructureCodec
-from ctdbpy.wire.histories import Epoch
 from ctdbpy.wire.statistics import BUCKETS, HOT_KEYS_MAX
 
 u8 = st.integers(0, 2**8 - 1)
@@ -39,8 +38,6 @@ def build(kind: type[Any], *parts: st.SearchStrategy[Any]) -> st.SearchStrategy[
 
 buckets = st.tuples(*[u32] * BUCKETS)
 remote_copy = build(structures.RemoteCopy, u32, u32, u32, u64, name)
-content = build(structures.Content, u64, u64)
-db_history = build(structures.History, u64, u32, tuples_of(build(Epoch, u64, u64, u64, u32)))
 
 sock_addr = st.one_of(
     build(structures.SockAddr, st.ip_addresses(v=4).map(str), u16),
@@ -131,10 +128,6 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
         structures.CommitNotice, u32, u32, u64, u32.map(sites.transaction_lock_key)
     ),
     structures.Reclaim: build(structures.Reclaim, u32, u32),
-    structures.Content: content,
-    structures.History: db_history,
-    structures.Copy: build(structures.Copy, content, db_history, *[st.booleans()] * 4, u32),
-    structures.DbHistory: build(structures.DbHistory, u32, db_history),
     structures.RemoteCopy: remote_copy,
     structures.RemoteCopies: build(structures.RemoteCopies, tuples_of(remote_copy)),
     structures.Silences: build(structures.Silences, tuples_of(silence)),
