@@ -43,8 +43,9 @@ PROBE_AGAIN_S: Final = 1.0
 #: A node repeats its report with each failed probe, about once a second. A report counts for this long.
 REPORT_LASTS_S: Final = 5.0
 #: ctdbd and earlier releases do not know reports, and may see a link that breaks at once.
-#: They get one only this often.
-REPORT_AGAIN_S: Final = 60.0
+#: So the wait after an unanswered report grows, from the first time to the second. Our nodes, too, drop a
+#: report that arrives while they close a link.
+REPORT_AGAIN_S: Final = (1.0, 60.0)
 
 #: Unless this is 0, TCP finds the size that passes by itself. The setting applies to IPv6, too.
 _MTU_PROBING: Final = Path("/proc/sys/net/ipv4/tcp_mtu_probing")
@@ -233,8 +234,10 @@ class PathMtu:
                     # ctdbd would wait for more, and count the connection as a link meanwhile.
                     connection.shutdown(socket.SHUT_WR)
                     answer = await loop.sock_recv(connection, len(mtu.NOTED))
-            if answer != mtu.NOTED:
-                peer.next_report_s = loop.time() + REPORT_AGAIN_S
+            first_s, last_s = REPORT_AGAIN_S
+            wait_s = min(max(4 * peer.report_wait_s, first_s), last_s)
+            peer.report_wait_s = 0.0 if answer == mtu.NOTED else wait_s
+            peer.next_report_s = loop.time() + peer.report_wait_s
 
     def hear(self, caller: Caller, head: bytes) -> None:
         """A connection has begun with `mtu.MARK`: it is a probe or a report."""

@@ -48,6 +48,7 @@ class Peer:
     prober: asyncio.Task[None] | None = None
     #: When the node may get the next report of lost packets, and the timer that ends its own report.
     next_report_s: float = 0.0
+    report_wait_s: float = 0.0
     report_timer: asyncio.TimerHandle | None = None
 
     @property
