@@ -22,8 +22,10 @@ SUSPENDED: Final = "suspended"
 TROUBLE: Final = "trouble"
 #: Part of the leader's text if recoveries keep failing.
 FAILING: Final = "recoveries fail"
+#: Part of a node's text if it cannot lead for lack of the lock.
+NO_LOCK: Final = "cannot take cluster lock"
 #: Part of a node's text if it cannot take the lock, if that is slow, or if it lies on a local disk.
-_LOCK_IS_USELESS: Final = r"cannot take cluster lock|cluster lock .*does not answer|not serve: cluster lock"
+_LOCK_IS_USELESS: Final = rf"{NO_LOCK}|cluster lock .*does not answer|not serve: cluster lock"
 #: Part of such a text if the nodes serve without the lock.
 _LOCK_IS_OPTIONAL: Final = "not needed to serve"
 #: Part of the leader's text while it waits for a node that may have newer persistent databases.
