@@ -24,7 +24,8 @@ class HistoryFile:
     """This node's history file. `write` and `list_kept` wait for the disk: call them in a thread."""
 
     def __init__(self, directory: Path, pnn: int) -> None:
-        self.path = directory / f"history.{pnn}"
+        # Hidden, because scripts take each file in this directory for a database.
+        self.path = directory / f".history.{pnn}"
 
     def read(self) -> str:
         """Return the text, "" if there is none. Logs why a file is ignored."""

@@ -208,7 +208,7 @@ def test_a_leader_cut_off_from_two_stops_and_comes_back(begin: Begin) -> None:
     scene.tells(
         scene.leader(),
         f"node {lost[1:]} is silent: no heartbeat",
-        "this node leads$",
+        "this node leads, in term",
         "recovery begins: ",
         "recovery done in .* lmasters ",
         f"node {lost[1:]} .* its link is up",
@@ -308,7 +308,7 @@ def test_a_host_that_was_paused_for_five_seconds_comes_back(begin: Begin) -> Non
     scene.tells(
         scene.leader(),
         f"node {lost[1:]} is silent: no heartbeat",
-        "this node leads$",
+        "this node leads, in term",
         "recovery done in ",
         f"node {lost[1:]} brings stale copies",
     )
@@ -399,7 +399,7 @@ def test_a_leader_killed_during_its_recovery_is_replaced(begin: Begin) -> None:
     scene.tells(
         scene.leader(),
         f"leader {leader[1:]} (is gone|cannot be reached)",
-        "this node leads$",
+        "this node leads, in term",
         "recovery begins: ",
         "recovery done in ",
         f"node {leader[1:]} .* its link is up",

@@ -129,7 +129,7 @@ def _old_databases(paths: Paths, persistent: str, root: Path) -> Iterator[Path]:
 def _old_state(paths: Paths, persistent: str, root: Path) -> Iterator[Path]:
     """Databases, their histories, and the agreements between nodes: a new cluster has to make its own."""
     yield from _old_databases(paths, persistent, root)
-    yield from sorted(_below(root, persistent).glob("history.*"))
+    yield from sorted(_below(root, persistent).glob(".history.*"))
     yield from (each for each in _below(root, str(paths.state)).glob("*") if each.is_file())
 
 
