@@ -7,6 +7,7 @@ A seed means something else after each change of the core, so it guards nothing 
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import sys
@@ -15,6 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+
+from tests.leftovers import MARK_VARIABLE
 
 ROOT = Path(__file__).resolve().parents[2]
 _COMPILED = (".pyx", ".pxd", ".h", ".hpp")
@@ -78,6 +81,8 @@ def _run(command: list[str], tree: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         command,
         cwd=tree,
+        # At its end pytest ends all processes with its mark, so this one needs a mark of its own.
+        env={name: value for name, value in os.environ.items() if name != MARK_VARIABLE},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
