@@ -321,6 +321,7 @@ def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> Non
     lost = scene.others(leader)[0]
     number = lost[1:]
     settled = rf"recovery done in .* lmasters \[0, 1, 2\]|node {number} is banned for"
+    said = ""
     for flaps in range(1, 6):
         began_ns = time.monotonic_ns()
         scene.lab.cut(lost, "private", manner="silent")
@@ -330,9 +331,11 @@ def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> Non
         before = scene.count(leader, settled)
         scene.lab.mend(lost)
         scene.wait_for_lines(leader, settled, before + 1)
+        if not said and scene.count(leader, f"node {number} is banned for"):
+            # The first ban is the longest. A later one only covers the rest of the wait.
+            said = scene.cluster.lab.run(leader, ["ctdbctl", "why", number], timeout_s=30).stdout
     assert scene.count(leader, "recovery done in") <= 4, "five flaps are two recoveries each, if nobody waits"
     scene.tells(leader, f"node {number} is banned for .* its link broke [0-9]+ times in the last minute")
-    said = scene.cluster.lab.run(leader, ["ctdbctl", "why", number], timeout_s=30).stdout
     assert "switch port and duplex" in said and "it is taken back in " in said, said
     scene.check()
 
