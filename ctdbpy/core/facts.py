@@ -85,7 +85,7 @@ class LockFacts:
     disk: str = ""
     #: Such a file system, on which two nodes have seen one and the same lock: they run on one host.
     shared_disk: str = ""
-    #: The last attempt or check has failed. It is no failure if another node holds the lock.
+    #: The last attempt or check has failed. It is no failure if the lock is held elsewhere, or hangs.
     fails: bool = False
     #: This node holds the lock, but its file system does not answer, and may have released it.
     is_stalled: bool = False

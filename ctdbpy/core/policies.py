@@ -83,7 +83,7 @@ class NoQuorum(Policy):
 
 
 class Majority(Policy):
-    """A node needs more than half of the nodes. A cluster lock only serves to find misconfigured nodes."""
+    """A node needs more than half of the nodes, but no lock that hangs or is held elsewhere."""
 
     @property
     def leases_from_majority(self) -> bool:

@@ -180,7 +180,8 @@ class ClusterLocks:
         try:
             helper = self._helper()
         except HostError as error:
-            self._step(LockAnswered(wanted.attempt, LockOutcome.ERROR, str(error)))
+            outcome = LockOutcome.TIMEOUT if len(self._ending) >= HANGING_MAX else LockOutcome.ERROR
+            self._step(LockAnswered(wanted.attempt, outcome, str(error)))
             return
         helper.wanted = wanted
         self._working[wanted.attempt] = helper
@@ -406,7 +407,7 @@ class ClusterLocks:
         if wanted is not None:
             pids = ", ".join(str(helper.child.pid) for helper in self._ending)
             text = f"an earlier lock helper (process {pids}), which may still hold the lock, does not end"
-            self._step(LockAnswered(wanted.attempt, LockOutcome.ERROR, text))
+            self._step(LockAnswered(wanted.attempt, LockOutcome.TIMEOUT, text))
 
     def _later(self, name: str, seconds: float, act: Callable[[], None]) -> None:
         before = self._timers.get(name)

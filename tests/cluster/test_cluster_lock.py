@@ -112,7 +112,7 @@ def built(nodes: int) -> Iterator[Stand]:
 
 @pytest.fixture
 def trio() -> Iterator[Stand]:
-    """Three nodes: a majority decides, and its leader holds the lock if it can."""
+    """Three nodes: a majority serves, and the lock prevents a second leader."""
     yield from built(3)
 
 
@@ -120,11 +120,6 @@ def trio() -> Iterator[Stand]:
 def pair() -> Iterator[Stand]:
     """Two nodes, neither of them a majority: the side of the lock's holder serves."""
     yield from built(2)
-
-
-@pytest.fixture(params=["trio", "pair"])
-def stand(request: pytest.FixtureRequest) -> Stand:
-    return request.getfixturevalue(request.param)
 
 
 def why(stand: Stand, host: str, about: str) -> str:
@@ -168,91 +163,69 @@ def test_a_leader_that_stops_hands_the_lock_over(trio: Stand) -> None:
 
 
 @contextmanager
-def only_the_leader_checks(stand: Stand, leader: str) -> Iterator[None]:
+def only_the_leader_checks(trio: Stand, leader: str) -> Iterator[None]:
     """Keep the other nodes from the lock file. If one found it free first, the leader would retake it."""
-    for host in others(stand, leader):
-        stand.lab.shell(host, "mount --bind -o ro /cluster/.ctdb /cluster/.ctdb")
+    for host in others(trio, leader):
+        trio.lab.shell(host, "mount --bind -o ro /cluster/.ctdb /cluster/.ctdb")
     try:
         yield
     finally:
-        for host in others(stand, leader):
-            stand.lab.shell(host, "umount --lazy /cluster/.ctdb")
-
-
-def check_after_loss(stand: Stand, old: str, generation: str) -> None:
-    """The loss of a lock that decides causes a recovery. A majority's leader only takes the lock again."""
-    if len(stand.lab.nodes) == 2:
-        wait_until("a recovery", lambda: stand.generation(old) != generation, timeout_s=LIMIT_S)
-        stand.wait_one_cluster(stand.lab.nodes)
-    else:
-        assert stand.wait_one_cluster(stand.lab.nodes) == old
-        assert stand.generation(old) == generation
+        for host in others(trio, leader):
+            trio.lab.shell(host, "umount --lazy /cluster/.ctdb")
 
 
 @pytest.mark.long
-def test_after_the_lock_file_is_removed_there_is_one_cluster_again(stand: Stand) -> None:
-    old = stand.wait_one_cluster(stand.lab.nodes)
-    before = stand.generation(old)
-    with only_the_leader_checks(stand, old):
-        (stand.directory / "lock").unlink()
-        stand.wait_logged(old, r"cluster lock '/cluster/\.ctdb/lock' is lost: cannot open lock file")
-    check_after_loss(stand, old, before)
-
-
-@pytest.mark.long
-def test_after_the_lock_file_is_replaced_there_is_one_cluster_again(stand: Stand) -> None:
-    old = stand.wait_one_cluster(stand.lab.nodes)
-    before = stand.generation(old)
-    fresh = stand.directory / "fresh"
-    fresh.touch()
-    with only_the_leader_checks(stand, old):
-        fresh.rename(stand.directory / "lock")
-        stand.wait_logged(old, r"is lost: .* is another file now")
-    check_after_loss(stand, old, before)
-
-
-@pytest.mark.long
-def test_only_a_majority_has_a_leader_while_the_directory_of_the_lock_is_missing(stand: Stand) -> None:
-    advice = "mount the cluster file system, or make the directory"
-    old = stand.wait_one_cluster(stand.lab.nodes)
-    before = stand.generation(old)
-    away = stand.directory.with_name("away")
-    stand.directory.rename(away)
-    try:
-        stand.wait_logged(old, advice)
-        # The tool waits longer for a leader than a node waits before it calls an election.
-        for host in stand.lab.nodes:
-            stand.wait_leader(host, UNKNOWN if len(stand.lab.nodes) == 2 else old)
-        assert stand.holders() == []
-        assert advice in why(stand, old, old)
-    finally:
-        shutil.move(away, stand.directory)
-    check_after_loss(stand, old, before)
-    assert stand.cluster.log(old).read_text().count(advice) < 10
-
-
-@pytest.mark.long
-def test_a_leader_without_its_cluster_file_system_is_replaced_if_the_lock_decides(pair: Stand) -> None:
-    old = pair.wait_one_cluster(pair.lab.nodes)
-    pair.lab.run(old, ["mount", "-t", "tmpfs", "none", "/cluster"], timeout_s=LIMIT_S)
-    try:
-        pair.wait_logged(old, r"is lost: cannot open lock file")
-        assert pair.wait_one_cluster(pair.lab.nodes) != old
-    finally:
-        pair.lab.run(old, ["umount", "/cluster"], timeout_s=LIMIT_S)
-
-
-@pytest.mark.long
-def test_the_leader_of_a_majority_warns_that_it_has_no_cluster_file_system(trio: Stand) -> None:
+def test_after_the_lock_file_is_removed_there_is_one_cluster_again(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     before = trio.generation(old)
+    with only_the_leader_checks(trio, old):
+        (trio.directory / "lock").unlink()
+        trio.wait_logged(old, r"cluster lock '/cluster/\.ctdb/lock' is lost: cannot open lock file")
+    wait_until("a recovery", lambda: trio.generation(old) != before, timeout_s=LIMIT_S)
+    trio.wait_one_cluster(trio.lab.nodes)
+
+
+@pytest.mark.long
+def test_after_the_lock_file_is_replaced_there_is_one_cluster_again(trio: Stand) -> None:
+    old = trio.wait_one_cluster(trio.lab.nodes)
+    before = trio.generation(old)
+    fresh = trio.directory / "fresh"
+    fresh.touch()
+    with only_the_leader_checks(trio, old):
+        fresh.rename(trio.directory / "lock")
+        trio.wait_logged(old, r"is lost: .* is another file now")
+    wait_until("a recovery", lambda: trio.generation(old) != before, timeout_s=LIMIT_S)
+    trio.wait_one_cluster(trio.lab.nodes)
+
+
+@pytest.mark.long
+def test_no_node_leads_while_the_directory_of_the_lock_is_missing(trio: Stand) -> None:
+    old = trio.wait_one_cluster(trio.lab.nodes)
+    before = trio.generation(old)
+    away = trio.directory.with_name("away")
+    trio.directory.rename(away)
+    try:
+        # The tool waits longer for a leader than a node waits before it calls an election.
+        for host in trio.lab.nodes:
+            trio.wait_leader(host, UNKNOWN)
+        assert trio.holders() == []
+    finally:
+        shutil.move(away, trio.directory)
+    trio.wait_one_cluster(trio.lab.nodes)
+    assert trio.generation(old) != before
+    said = trio.cluster.log(old).read_text().count("mount the cluster file system, or make the directory")
+    assert 0 < said < 10
+
+
+@pytest.mark.long
+def test_a_leader_without_its_cluster_file_system_is_replaced(trio: Stand) -> None:
+    old = trio.wait_one_cluster(trio.lab.nodes)
     trio.lab.run(old, ["mount", "-t", "tmpfs", "none", "/cluster"], timeout_s=LIMIT_S)
     try:
-        trio.wait_logged(old, r"cannot take cluster lock")
-        assert "mount the cluster file system on that node" in why(trio, others(trio, old)[0], old)
+        trio.wait_logged(old, r"is lost: cannot open lock file")
+        assert trio.wait_one_cluster(trio.lab.nodes) != old
     finally:
-        trio.lab.run(old, ["umount", "--lazy", "/cluster"], timeout_s=LIMIT_S)
-    check_after_loss(trio, old, before)
+        trio.lab.run(old, ["umount", "/cluster"], timeout_s=LIMIT_S)
 
 
 @pytest.mark.long
@@ -297,20 +270,23 @@ def test_a_node_with_an_empty_mount_point_is_named_until_it_has_its_file_system(
 
 
 @pytest.mark.long
-def test_the_death_of_the_lock_helper_loses_the_lock(stand: Stand) -> None:
-    old = stand.wait_one_cluster(stand.lab.nodes)
-    before = stand.generation(old)
-    inode = (stand.directory / "lock").stat().st_ino
-    locks = stand.lab.run(old, ["cat", "/proc/locks"], timeout_s=LIMIT_S).stdout
+def test_the_death_of_the_lock_helper_loses_the_lock(trio: Stand) -> None:
+    old = trio.wait_one_cluster(trio.lab.nodes)
+    before = trio.generation(old)
+    inode = (trio.directory / "lock").stat().st_ino
+    locks = trio.lab.run(old, ["cat", "/proc/locks"], timeout_s=LIMIT_S).stdout
     held = re.search(rf"WRITE (\d+) \S+:{inode} 0 0$", locks, re.MULTILINE)
     assert held is not None
-    stand.lab.run(old, ["kill", "-KILL", held[1]], timeout_s=LIMIT_S)
-    stand.wait_logged(old, rf"its helper \(process {held[1]}\) has ended")
-    check_after_loss(stand, old, before)
+    trio.lab.run(old, ["kill", "-KILL", held[1]], timeout_s=LIMIT_S)
+    trio.wait_logged(old, rf"its helper \(process {held[1]}\) has ended")
+    wait_until("a recovery", lambda: trio.generation(old) != before, timeout_s=LIMIT_S)
+    trio.wait_one_cluster(trio.lab.nodes)
 
 
 @pytest.mark.long
-def test_a_stalled_leader_gives_up_the_lock(stand: Stand) -> None:
+@pytest.mark.parametrize("which", ["trio", "pair"])
+def test_a_stalled_leader_gives_up_the_lock(which: str, request: pytest.FixtureRequest) -> None:
+    stand: Stand = request.getfixturevalue(which)
     old = stand.wait_one_cluster(stand.lab.nodes)
     pid = str(stand.cluster.pid(old))
     stand.lab.run(old, ["kill", "-STOP", pid], timeout_s=LIMIT_S)

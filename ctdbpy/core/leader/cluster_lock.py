@@ -98,6 +98,8 @@ class ClusterLock:
         self._hold = Hold.IDLE
         #: Why the last hold has ended.
         self.why_not_held = "this node has not taken it"
+        #: The lock was taken from this node since `acquire`, for example with its file.
+        self.is_lost = False
         self._last_attempt = 0
         self._attempt = 0
         self._began_s = 0.0
@@ -130,6 +132,11 @@ class ClusterLock:
     def is_held(self) -> bool:
         return self._hold is Hold.HELD
 
+    @property
+    def is_refused(self) -> bool:
+        """True if more than one attempt has ended without the lock."""
+        return self._failures > 1
+
     # -- taking and releasing -------------------------------------------------------------------
 
     def acquire(self) -> None:
@@ -138,7 +145,7 @@ class ClusterLock:
             # A check could block the attempt, and its result would be of no use now.
             self._end_check("an election began")
             self._found = None
-            self._failures = 0
+            self._failures, self.is_lost = 0, False
             self._try()
 
     def release(self, reason: str) -> None:
@@ -170,7 +177,10 @@ class ClusterLock:
     def lost(self, loss: LockLost) -> None:
         """The lock was held and is lost."""
         if self.is_held and loss.attempt == self._attempt:
-            self._state.log(self._problem_level, f"{self.name} is lost: {loss.reason}")
+            # A stall that has lasted too long is still only a stall.
+            self.is_lost = not self._state.lock.is_stalled
+            level = LogLevel.ERROR if self.is_lost else self._hang_level
+            self._state.log(level, f"{self.name} is lost: {loss.reason}")
             self.why_not_held = loss.reason
             self._enter(Hold.WAITING, 0.0)
 
@@ -229,12 +239,19 @@ class ClusterLock:
             self._succeed()
             self._log(LogLevel.NOTICE, f"{self.name} is held elsewhere; this node keeps trying to take it")
             self._retry()
+        elif answer.outcome is LockOutcome.TIMEOUT:
+            self._time_out(answer.text or _HANGS)
         else:
             self._fail(answer.text or "no reason was given")
 
     def _fail(self, why: str) -> None:
         self._state.lock.fails = True
-        self._report(self._problem_level, f"cannot take {self.name}: {why}")
+        self._report(LogLevel.ERROR, f"cannot take {self.name}: {why}")
+        self._retry()
+
+    def _time_out(self, why: str) -> None:
+        self._state.lock.fails = False
+        self._report(self._hang_level, f"cannot take {self.name}: {why}")
         self._retry()
 
     def _succeed(self) -> None:
@@ -319,7 +336,7 @@ class ClusterLock:
             why = answer.text or "no reason was given"
             self._log(LogLevel.WARNING, f"checking {self.name} failed: {why}")
             if not self.is_program:
-                state.lock.fails = True
+                state.lock.fails = answer.outcome is LockOutcome.ERROR
                 self._set_trouble(f"cannot take {self.name}: {why}")
         if check.waited:
             self._resolve(check, reason)
@@ -363,10 +380,11 @@ class ClusterLock:
             self._try()
         elif now_s < self._began_s + timeout_s:
             self._due_s = self._began_s + timeout_s
+            state.lock.fails = False
             self._report(LogLevel.WARNING, f"{self.name} does not answer: {_HANGS}")
         else:
             state.emit(DropLock(self._attempt))
-            self._fail(f"no answer within {timeout_s:g} s ('cluster lock timeout'); {_HANGS}")
+            self._time_out(f"no answer within {timeout_s:g} s ('cluster lock timeout'); {_HANGS}")
 
     def validate(self) -> None:
         """Assert the relations between the attributes."""
@@ -379,7 +397,7 @@ class ClusterLock:
     # -- in detail --------------------------------------------------------------------------------
 
     @property
-    def _problem_level(self) -> LogLevel:
+    def _hang_level(self) -> LogLevel:
         return LogLevel.ERROR if self._state.policy.needs_lock else LogLevel.WARNING
 
     def _new_attempt(self) -> int:
@@ -398,7 +416,8 @@ class ClusterLock:
 
     def _set_trouble(self, text: str) -> None:
         # `client.verdict` knows by these words that the lock does not explain an outage.
-        remark = "" if self._state.policy.needs_lock else " (not needed to serve: a majority decides)"
+        is_needed = self._state.policy.needs_lock or (self._state.lock.fails and self._state.leader == NOBODY)
+        remark = "" if is_needed else " (not needed to serve: a majority decides)"
         self._state.trouble(_TROUBLE, text + remark)
 
     def _log(self, level: LogLevel, text: str) -> None:

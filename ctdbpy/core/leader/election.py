@@ -37,9 +37,8 @@ FIRST_WAIT_S: Final = 1.5
 SHORT_WAIT_S: Final = 0.2
 #: How long a node accepts a leader that it has not heard itself.
 UNHEARD_S: Final = 1.0
-#: How long a winner waits for a cluster lock that it can do without. The followers check the lock in the
-#: first recovery, and those that run ctdbd or an earlier release refuse its end while the lock is free.
-OPTIONAL_LOCK_S: Final = 0.1
+#: How long a winner waits for an answer of a cluster lock that it can do without. An error should come first.
+OPTIONAL_LOCK_S: Final = 0.75
 
 #: A claim has no field for "I cannot lead". Such a node sends a priority time that loses to any other.
 NEVER: Final = Timeval(0x7FFFFFFF, 0)
@@ -187,9 +186,9 @@ class Election:
                 self.deadline_s = None
             case Role.LEADER:
                 self._announce()
-            case Role.AWAITING_WINNER if state.policy.needs_lock and state.can_lead():
-                # The winner's file system may hang. The lock decides between the two, as with ctdbd.
-                self._enter(Role.ACQUIRING_LOCK, None)
+            case Role.AWAITING_WINNER if state.cluster_lock and state.can_lead():
+                # The winner's file system may hang or fail. The lock decides between the two, as with ctdbd.
+                self._enter(Role.ACQUIRING_LOCK, OPTIONAL_LOCK_S)
             case Role.LEADERLESS | Role.AWAITING_WINNER | Role.FOLLOWER | Role.CUT_OFF:
                 self._enter(Role.LEADERLESS, state.config.leader_timeout_s)
                 if state.can_lead():
@@ -207,7 +206,8 @@ class Election:
             self._listen_briefly()
         self._could_lead = not obstacle
 
-        if self._role is Role.LEADER and state.policy.needs_lock and not self._lock.is_held:
+        lacks_lock = self._lock.is_lost or (state.policy.needs_lock and not self._lock.is_held)
+        if self._role is Role.LEADER and lacks_lock:
             self.step_down(obstacle or f"the cluster lock is lost: {self._lock.why_not_held}")
         elif self._role in _TAKES_LOCK and obstacle:
             self.step_down(obstacle)
@@ -222,12 +222,8 @@ class Election:
             answered = {pnn for pnn, claim in self._claims.items() if claim.priority_time != NOT_NOW}
             if self._winner() == state.pnn and answered.issuperset(self._linked_voters()):
                 self._end_election()
-        if self._role is Role.ACQUIRING_LOCK:
-            may_do_without = not state.policy.needs_lock and (
-                self.deadline_s is None or not state.cluster_lock
-            )
-            if self._lock.is_held or may_do_without:
-                self._lead()
+        if self._role is Role.ACQUIRING_LOCK and (self._lock.is_held or self._may_lead_without_lock):
+            self._lead()
 
     # -- transitions ----------------------------------------------------------------------------
 
@@ -389,6 +385,16 @@ class Election:
     def _has_live_leader(self) -> bool:
         """True if this node leads, or has a link to its leader or to the winner that it awaits."""
         return self._state.is_leader or self._state.leader in self._state.linked
+
+    @property
+    def _may_lead_without_lock(self) -> bool:
+        """True if there is no lock, or a majority decides and the lock hangs or is held elsewhere.
+
+        Not if the lock fails: as for ctdbd, that means that this node has no cluster file system.
+        """
+        state = self._state
+        has_waited = self.deadline_s is None or self._lock.is_refused
+        return not state.cluster_lock or (has_waited and not state.policy.needs_lock and not state.lock.fails)
 
     def _listen_briefly(self) -> None:
         """If no leader is known, call an election soon."""

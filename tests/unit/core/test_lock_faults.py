@@ -142,10 +142,9 @@ def test_a_lock_that_takes_a_minute_is_taken():
     cluster.is_one_led_by(1)
 
 
-@pytest.mark.parametrize("fault", ["hanging", "broken"])
-def test_a_majority_replaces_its_leader_without_the_lock(fault):
+def test_a_majority_replaces_its_leader_while_the_lock_hangs():
     cluster = running(Quorum.MAJORITY)
-    setattr(cluster, fault, {0, 1})
+    cluster.hanging = {0, 1}
     cluster.kill(2)
     cluster.advance(1)
     assert serving(cluster) == {0, 1}

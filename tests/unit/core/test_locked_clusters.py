@@ -155,8 +155,8 @@ def test_a_stopped_leader_leaves_the_lock_to_another_node(quorum: Quorum) -> Non
     cluster.is_one_led_by(1)
 
 
-def test_a_lost_lock_is_taken_again_and_the_cluster_recovers() -> None:
-    cluster = running(Quorum.LOCK)
+def test_a_lost_lock_is_taken_again_and_the_cluster_recovers(quorum: Quorum) -> None:
+    cluster = running(quorum)
     before = cluster.nodes[0].node.state.generation
     cluster.lose("its file is gone")
     cluster.advance(3)
@@ -184,16 +184,16 @@ def test_a_node_with_a_hanging_file_system_does_not_block_the_others(quorum: Quo
     cluster.is_one_led_by(leader)
 
 
-def test_a_leader_that_loses_its_file_system_is_replaced_by_a_node_that_still_has_it() -> None:
-    cluster = running(Quorum.LOCK)
+def test_a_leader_that_loses_its_file_system_is_replaced_by_a_node_that_still_has_it(quorum: Quorum) -> None:
+    cluster = running(quorum)
     cluster.broken = {2}
     cluster.lose("its file system is gone")
     cluster.advance(5)
     cluster.is_one_led_by(1)
 
 
-def test_without_a_file_system_no_node_leads_until_it_is_back_and_the_log_stays_short() -> None:
-    cluster = running(Quorum.LOCK)
+def test_without_a_file_system_no_node_leads_until_it_is_back_and_the_log_stays_short(quorum: Quorum) -> None:
+    cluster = running(quorum)
     cluster.broken = {0, 1, 2}
     cluster.lose("its file system is gone")
     cluster.advance(60)
@@ -206,8 +206,8 @@ def test_without_a_file_system_no_node_leads_until_it_is_back_and_the_log_stays_
     cluster.is_one_led_by(leader)
 
 
-def test_a_lone_node_tries_to_take_the_lock_until_it_succeeds() -> None:
-    cluster = running(Quorum.LOCK, 1)
+def test_a_lone_node_tries_to_take_the_lock_until_it_succeeds(quorum: Quorum) -> None:
+    cluster = running(quorum, 1)
     cluster.broken = {0}
     cluster.asked = 0
     cluster.lose("its file system is gone")
