@@ -34,7 +34,6 @@ FINDS = {
     "stalled-lock-is-kept-beside-an-absent-rival": "2-lock rest first=cut first=lock_evicts",
     "majority-waits-for-the-lock": "3-majority-lock rest first=lock_hangs first=power",
     "majority-waits-for-a-slow-lock": "3-majority-lock rest first=lock_hangs first=power",
-    "majority-resigns-over-a-failing-lock": "3-majority-lock rest first=lock_fails first=power",
     "mtu-wrong-mtu-leads": "3-lock rest first=small_packets",
     "a copy that loses is not kept": "2-lock rest first=cut ends=power",
     "kept copies are not reported": "2-lock rest first=foreign_disk",

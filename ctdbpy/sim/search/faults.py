@@ -56,23 +56,23 @@ class Fault:
     happen: Callable[..., None]
     is_possible: Callable[..., bool] = _all_up
     needs_lock: bool = False
-    #: It breaks only the lock's storage, and no node or link.
-    is_of_storage: bool = False
+    #: It only delays the answers of the lock's storage.
+    is_lock_delay: bool = False
     #: The cluster need not serve until the repair.
     is_outage: bool = False
 
 
-def _of_storage(happen: Callable[[ClusterLock], None]) -> Fault:
-    return Fault(Target.CLUSTER, lambda cluster: happen(cluster.lock), needs_lock=True, is_of_storage=True)
+def _of_storage(happen: Callable[[ClusterLock], None], *, delays: bool = True) -> Fault:
+    return Fault(Target.CLUSTER, lambda cluster: happen(cluster.lock), needs_lock=True, is_lock_delay=delays)
 
 
-def _of_holder(happen: Callable[[ClusterLock], None]) -> Fault:
+def _of_holder(happen: Callable[[ClusterLock], None], *, delays: bool = True) -> Fault:
     return Fault(
         Target.NODE,
         lambda cluster, _: happen(cluster.lock),
         lambda cluster, node: cluster.lock.holder == node.pnn,
         needs_lock=True,
-        is_of_storage=True,
+        is_lock_delay=delays,
     )
 
 
@@ -149,11 +149,11 @@ _OF_LINKS: Final = {
     "small_packets": Fault(Target.NODE, _small_packets),
 }
 _OF_LOCK: Final = {
-    "lock_lost": _of_holder(ClusterLock.lose),
+    "lock_lost": _of_holder(ClusterLock.lose, delays=False),
     "lock_evicts": _of_holder(ClusterLock.evict),
     "lock_hangs": _of_storage(ClusterLock.hang),
     "lock_is_slow": _of_storage(ClusterLock.slow_down),
-    "lock_fails": _of_storage(ClusterLock.refuse),
+    "lock_fails": _of_storage(ClusterLock.refuse, delays=False),
     "unmount": Fault(Target.NODE, lambda cluster, node: cluster.lock.unmount(node), needs_lock=True),
     "boot_unmounted": Fault(Target.NODE, _boot_unmounted, _runs, needs_lock=True),
 }

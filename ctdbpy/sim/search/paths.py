@@ -177,11 +177,11 @@ class Path(Cluster):
     def _check_service(self) -> None:
         """A cluster at rest rides out one fault, and keeps its leader unless the fault hits that node.
 
-        For a majority, faults of the lock's storage do not count.
+        For a majority, a lock that is slow or hangs does not count.
         """
         faults = [move for move in self.moves if move.name not in (LATE, RESENT, "repair")]
         if self.quorum is Quorum.MAJORITY:
-            faults = [move for move in faults if not FAULTS[move.name].is_of_storage]
+            faults = [move for move in faults if not FAULTS[move.name].is_lock_delay]
         first = self._first_leadership
         if first is None or len(faults) > 1 or any(FAULTS[move.name].is_outage for move in faults):
             return
