@@ -34,7 +34,7 @@ from ctdbpy.core.quorum import Agreement, Quorum
 from ctdbpy.core.state import FoundDatabase, NodeConfig
 from ctdbpy.daemon.addresses import Addresses, AddressHelper, PretendedAddresses
 from ctdbpy.daemon.agreement_file import AgreementFile
-from ctdbpy.daemon.cluster_lock import ClusterLocks
+from ctdbpy.daemon.cluster_lock import SLOW_S, ClusterLocks
 from ctdbpy.daemon.configuring import (
     ConfigurationFiles,
     core_nodes,
@@ -337,6 +337,8 @@ class _Start:
             log.warning,
             tasks.spawn,
             hang_s=configuration.settings.lock_timeout_s,
+            # The core tells a hang from any other loss by the stall that comes first.
+            slow_s=min(SLOW_S, configuration.settings.lock_timeout_s / 2),
         )
         records.on_tunables.append(cluster_locks.set_limits)
         fencer = Fencer(children, realtime=configuration.settings.realtime_scheduling and not paths.test_mode)
