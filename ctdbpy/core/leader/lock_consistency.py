@@ -232,9 +232,7 @@ class LockConsistency:
     def _may_leave(self) -> bool:
         """Whether this node may leave: its lock is wrong, and the others have its records from a recovery."""
         state = self._state
-        is_sure = self._sees_free and (
-            state.now_s >= self._since_s + LEAVE_S or not state.lock.is_shown_shared
-        )
+        is_sure = self._sees_free and (state.now_s >= self._since_s + LEAVE_S or state.lock_is_unshown)
         # The leader fetches the records of a remote node before each recovery.
         has_handed_over = not state.is_recovering or state.own.is_remote
         return is_sure and state.is_led and has_handed_over and not state.is_inactive

@@ -171,7 +171,7 @@ def test_differences_between_nodes_are_reported(make: Cluster, config: Config) -
         lock = f"cluster lock: {daemon.base}/lock\n" if daemon is first else ""
         give_cluster_file(daemon, addresses_of(daemon), lock + "quorum: none\n")
         daemon.spawn()
-    for daemon in daemons:
+        # The first node has to lead. Under a leader without a lock it would be left out.
         daemon.wait_serving()
     with second.connect() as connection:
         connection.ask(Control.SET_TUNABLE, TunableValue("MonitorInterval", 44))

@@ -109,7 +109,7 @@ def test_a_link_that_loses_all_packets_for_a_while_stays() -> None:
     network.run(scenario)
 
 
-def test_another_daemon_sees_no_failed_probe_and_only_one_report() -> None:
+def test_another_daemon_sees_no_failed_probe_and_ever_fewer_reports() -> None:
     network = Network(2)
 
     async def scenario() -> None:
@@ -117,14 +117,15 @@ def test_another_daemon_sees_no_failed_probe_and_only_one_report() -> None:
         with listen(network.addresses[1], network.port) as listener:
             limit(listener, 1000)
             node = network.node(0)
-            connection, _address = await loop.sock_accept(listener)
-            with connection:
-                assert node.mtu_faults
-                report = await loop.sock_recv(connection, 100)
-                assert LossReport.unpack(report).size > 1000
-                # ctdbd aborts if it gets a whole packet with a wrong magic.
-                assert peek_length(report) > path_mtu.SEGMENTS * 0xFFFF
-                assert await loop.sock_recv(connection, 1) == b""
+            for _ in range(2):
+                connection, _address = await loop.sock_accept(listener)
+                with connection:
+                    assert node.mtu_faults
+                    report = await loop.sock_recv(connection, 100)
+                    assert LossReport.unpack(report).size > 1000
+                    # ctdbd aborts if it gets a whole packet with a wrong magic.
+                    assert peek_length(report) > path_mtu.SEGMENTS * 0xFFFF
+                    assert await loop.sock_recv(connection, 1) == b""
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(loop.sock_accept(listener), 1.5)
 
