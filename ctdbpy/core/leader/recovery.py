@@ -29,7 +29,7 @@ from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.requests import Reply
 from ctdbpy.core.routing import Routing
-from ctdbpy.core.state import Freeze, Quorum, State
+from ctdbpy.core.state import Freeze, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, INVALID_GENERATION, DbFlag, RecoveryMode
@@ -198,11 +198,11 @@ class Recovery:
         equally, as upstream.
         """
         state = self._state
-        if not state.membership.trusted_generations and state.quorum is not Quorum.NONE:
+        if not state.membership.trusted_generations and state.policy.uses_leases:
             return copies
 
         def worth(generation: int) -> int:
-            if state.quorum is Quorum.NONE:
+            if not state.policy.uses_leases:
                 return min(generation, INVALID_GENERATION + 1)
             return generation if generation in state.membership.trusted_generations else INVALID_GENERATION
 
