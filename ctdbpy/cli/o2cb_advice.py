@@ -139,13 +139,7 @@ def check_ocfs2(nodes: Iterable[NodeAddress]) -> Iterator[Finding]:
 
 
 def _numbers(path: Path, settings: o2cb.Settings) -> Iterator[Finding]:
-    for number in o2cb.NUMBERS:
-        text = settings[number.variable]
-        if text and (not text.isdecimal() or int(text) < number.least):
-            yield error(f"{path}: {number.variable} is '{text}': write a number from {number.least} up")
-    idle, keepalive = (o2cb.number_of(settings, each) for each in o2cb.NUMBERS[1:3])
-    if keepalive >= idle:
-        yield error(f"{path}: the keepalive delay has to be shorter than the idle timeout of {idle} ms")
+    yield from (error(f"{path}: {text}") for text in o2cb.number_mistakes(settings))
     mounted = [os.stat(mount.place).st_dev for mount in mounts_of("ocfs2")]
     disks = waits(mounted) if mounted else shared_disks()
     threshold = o2cb.number_of(settings, o2cb.NUMBERS[0])

@@ -117,6 +117,8 @@ def configure(
             err=session.as_json,
         )
         new = ask_all(settings, lambda now: threshold_notes(now, disks), to_stderr=session.as_json)
+    if mistakes := "; ".join(files.number_mistakes(new)):
+        raise ConfigError(f"cannot write '{path}', nothing was changed: {mistakes}")
     clusters = _with_nodes(
         files.read_clusters(), new[files.CLUSTER], [_node(*each) for each in enumerate(nodes)]
     )

@@ -130,6 +130,17 @@ def number_of(settings: Settings, number: Number) -> int:
     return int(text) if text.isascii() and text.isdecimal() else number.default
 
 
+def number_mistakes(settings: Settings) -> Iterator[str]:
+    """Numbers that the kernel refuses, alone or together."""
+    for number in NUMBERS:
+        text = settings[number.variable]
+        if text and (not text.isdecimal() or int(text) < number.least):
+            yield f"{number.variable} is '{text}': write a number from {number.least} up"
+    idle, keepalive = (number_of(settings, each) for each in NUMBERS[1:3])
+    if keepalive >= idle:
+        yield f"the keepalive delay has to be shorter than the idle timeout of {idle} ms"
+
+
 def settings_text(old: str, settings: Settings) -> str:
     """The file with new settings. Other lines stay as they are."""
     lines = old.splitlines() or [

@@ -54,6 +54,7 @@ def test_every_answer_is_an_option(etc: Path, capsys: pytest.CaptureFixture[str]
     ("words", "told"),
     [
         ("--threshold 6", "cannot be less than 7"),
+        ("--idle-timeout 5000 --keepalive-delay 6000", "has to be shorter than the idle timeout"),
         ("--threshold 0x40", "Invalid heartbeat dead threshold value"),
         ("--cluster my-store", "Invalid cluster name"),
         ("--cluster store --node beta", "not NAME=ADDRESS"),
@@ -84,19 +85,11 @@ def test_mistakes_in_the_files_are_found(etc: Path) -> None:
     assert told() == []  # This host does not use OCFS2.
     main(["o2cb", "configure", "--boot", "y", "--cluster", "store"])
     assert any("/ocfs2/cluster.conf does not define it" in line for line in told())
-    main(
-        [
-            "o2cb",
-            "configure",
-            "--node",
-            "alpha=192.0.2.1",
-            "--idle-timeout",
-            "5000",
-            "--keepalive-delay",
-            "6000",
-        ]
-    )
+    main(["o2cb", "configure", "--node", "alpha=192.0.2.1", "--idle-timeout", "5000"])
+    right = o2cb.settings_file().read_text()
+    o2cb.settings_file().write_text(f"{right}O2CB_KEEPALIVE_DELAY_MS=6000\n")
     found = told()
+    o2cb.settings_file().write_text(right)
     assert any("keepalive delay has to be shorter" in line for line in found)
     assert any(f"no node has the name of this host, '{HOST}'" in line for line in found)
     assert any("node 1 (127.0.0.9) of this cluster is no node of OCFS2" in line for line in found)
