@@ -29,6 +29,7 @@ from ctdbpy.config.configuration import (
 from ctdbpy.config.files import read_secret, read_text
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.plausibility import fixed_addresses, mistakes_of
 from ctdbpy.config.secrets import open_to_all
 from ctdbpy.config.service_files import check_service_files
 from ctdbpy.config.upstream_files import UpstreamFiles
@@ -49,6 +50,10 @@ def check_host(paths: Paths, file: Path | None) -> list[Finding]:
         ]
     findings = [_rated(text) for text in configuration.warnings]
     findings += map(error, host_problems(configuration))
+    findings += map(error, mistakes_of(configuration))
+    if not paths.socket.exists():
+        # A daemon that runs knows which addresses it has put here, and checks this itself.
+        findings += map(warning, fixed_addresses(configuration, ()))
     findings += map(warning, host_warnings(configuration))
     findings += map(error, _own_address(configuration))
     findings += _of_services(paths, file, configuration)

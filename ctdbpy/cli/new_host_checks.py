@@ -25,6 +25,7 @@ from ctdbpy.config.files import read_text
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.mounts import cluster_mounts
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.plausibility import mistakes_of
 from ctdbpy.errors import ClientError, ConfigError, HostError
 from ctdbpy.host import netlink
 from ctdbpy.host.announcements import text_of
@@ -154,6 +155,7 @@ def problems(paths: Paths, wanted: Wanted) -> Iterator[str]:
         yield from map(without_place, str(error).split("\n"))
         return
     yield from map(without_place, (*host_problems(configuration), *host_warnings(configuration)))
+    yield from map(without_place, mistakes_of(configuration))
     if wanted.probe and (trouble := _probe(wanted.probe)):
         yield trouble
     own = next((each.address for each in configuration.nodes if host_has(each.address)), "")

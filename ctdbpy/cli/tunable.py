@@ -8,7 +8,7 @@ import click
 from ctdbpy.cli.commands import about_node, answers, group
 from ctdbpy.cli.session import Session
 from ctdbpy.client.commands import configuration
-from ctdbpy.client.commands.configuration import spoken
+from ctdbpy.config.quantities import spoken
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
 tunable = group("Settings that can be changed while the daemon runs.")

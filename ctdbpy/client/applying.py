@@ -31,12 +31,16 @@ from ctdbpy.config.facts import (
     parse_facts,
 )
 from ctdbpy.config.loglevels import LOG_LEVELS
+from ctdbpy.config.plausibility import file_mistakes
+from ctdbpy.config.quantities import spoken
+from ctdbpy.config.table import SETTINGS
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import NEEDS_ADMINISTRATOR
 from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest, NodeEntry, TunableValue
+from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
 _LOG_LEVEL: Final = "[logging] log level"
 _LINK_SECURITY: Final = "[cluster] link security"
@@ -44,6 +48,10 @@ _LINK_SECURITY: Final = "[cluster] link security"
 _AT_START: Final = frozenset({f"{TUNABLE}DatabaseHashSize", f"{TUNABLE}DatabaseMaxDead"})
 #: Nodes with different values of these cannot form one cluster, or form two.
 TOGETHER: Final = frozenset({"[cluster] cluster lock", "[cluster] port", "[cluster] transport"})
+_UNITS: Final = {
+    **{f"[{row.section}] {row.option}": row.unit for row in SETTINGS},
+    **{f"{TUNABLE}{spec.name}": spec.unit for spec in (*TUNABLES, *OWN_TUNABLES) if spec.unit != "algorithm"},
+}
 #: By node: (name, before, after) of every fact that changes.
 _Changes = Mapping[int, list[tuple[str, str | None, str | None]]]
 
@@ -86,6 +94,9 @@ def make_plan(
     made_from: The text of which `text` is an edit. All nodes must have it, or the edit would undo others.
     """
     wanted = read_cluster(text, str(source))
+    # Nodes check this, too, but not those of earlier releases.
+    if mistakes := file_mistakes(wanted):
+        raise ClientError("cannot apply it, nothing was changed: " + "\n".join(mistakes))
     nodes = cluster.nodes()
     reachable = connected(nodes)
     absent = _absent(wanted, nodes, reachable)
@@ -186,7 +197,13 @@ def _told(plan: _Changes) -> Iterator[str]:
         way = "at once"
         if _needs_restart(name):
             way = "after a restart of all nodes together" if name in TOGETHER else "after a restart"
-        yield f"{where}: {name}: {before or 'none'} -> {after or 'none'} ({way})"
+        yield f"{where}: {name}: {_with_unit(name, before)} -> {_with_unit(name, after)} ({way})"
+
+
+def _with_unit(name: str, value: str | None) -> str:
+    if value and value.isdecimal() and _UNITS.get(name):
+        return spoken(int(value), _UNITS[name])
+    return value or "none"
 
 
 # -- the changes ------------------------------------------------------------------------------------
@@ -232,7 +249,8 @@ def _use(cluster: Cluster, plan: _Changes) -> list[str]:
     """Have nodes use what needs no restart. Tries every step, and returns what went wrong."""
     failures: list[str] = []
     for pnn, changed in plan.items():
-        for name, _before, after in changed:
+        # Raise values before others are lowered: a node refuses tunables that are too low together.
+        for name, _before, after in sorted(changed, key=lambda each: _is_lowered(*each)):
             try:
                 _use_number(cluster, pnn, name, after)
             except ClientError as wrong:
@@ -252,6 +270,10 @@ def _use(cluster: Cluster, plan: _Changes) -> list[str]:
         except ClientError as wrong:
             failures.append(str(wrong))
     return failures
+
+
+def _is_lowered(name: str, before: str | None, after: str | None) -> bool:
+    return name.startswith(TUNABLE) and int(after or 0) < int(before or 0)
 
 
 def _use_number(cluster: Cluster, pnn: int, name: str, after: str | None) -> None:

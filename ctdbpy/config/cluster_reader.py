@@ -28,6 +28,7 @@ from ctdbpy.config.tunables_file import plain_number, read_tunable
 from ctdbpy.config.values import Invalid
 from ctdbpy.config.yamlfile import Mapping, Tree, parse_yaml
 from ctdbpy.errors import ConfigError
+from ctdbpy.wire.tunables import find_tunable
 
 #: A higher number is probably a typing mistake. Every number up to the highest one takes up space.
 NODE_NUMBER_MAX: Final = 1023
@@ -98,6 +99,7 @@ class _Reader(TreeReader):
         self._source = source
         #: Set if the file has a newer version. Then it is the only problem: the others may be valid there.
         self._newer: tuple[int, str] | None = None
+        self._too_low: list[str] = []
 
     def read(self, tree: Tree) -> ClusterFile:
         top = self._fields(tree, "the file", _TOP)
@@ -113,6 +115,7 @@ class _Reader(TreeReader):
             tunables=tuple(self._tunables(top.get("tunables"))),
             services=tuple(self._services(top.get("services"))),
             main_site=self._known_site(top.get("main site"), "main site", nodes),
+            too_low=tuple(self._too_low),
         )
 
     def problems(self) -> list[str]:
@@ -346,8 +349,11 @@ class _Reader(TreeReader):
             except Invalid as error:
                 self._say(value.line, f"tunable '{key.text}': '{text}' is not valid: {error}")
                 continue
-            found = read_tunable(key.text, text)
-            if isinstance(found, str):
+            found, spec = read_tunable(key.text, text), find_tunable(key.text)
+            if spec is not None and spec.least and int(text) < spec.least:
+                # Earlier releases had lower floors, and their files have to load.
+                self._too_low.append(f"{self._source}:{key.line}: tunable '{key.text}' is ignored: {found}")
+            elif isinstance(found, str):
                 self._say(key.line, f"tunable '{key.text}': {found}")
             elif found[0] in seen:
                 self._say(key.line, f"tunable '{found[0]}' is there already; remove one of them")

@@ -8,6 +8,7 @@ that all readers treat a file alike. Those that would change the meaning of a li
 from __future__ import annotations
 
 import codecs
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -49,12 +50,13 @@ def read_text(path: Path, *, any_bytes: bool = False) -> str | None:
     any_bytes: Accept bytes that are not UTF-8 and return them as surrogates. For files that other programs
         read, too, with comments in any encoding.
 
-    Raises ConfigError if the file cannot be read or is too large, and for the same reasons as `decode_text`.
+    Raises ConfigError if the file cannot be read or is too large, and as `decode_text` and `check_link` do.
     """
     try:
         with path.open("rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
     except FileNotFoundError:
+        check_link(path)
         return None
     except OSError as error:
         raise ConfigError(f"cannot read '{path}': {error.strerror}") from error
@@ -63,6 +65,19 @@ def read_text(path: Path, *, any_bytes: bool = False) -> str | None:
             f"cannot read '{path}': it is larger than {FILE_BYTES_MAX} bytes; is this the right file?"
         )
     return decode_text(data, str(path), any_bytes=any_bytes)
+
+
+def check_link(path: Path) -> None:
+    """Raise ConfigError if `path` is missing only because a symbolic link on the way to it is dangling.
+
+    The target is then often on a file system that is not mounted yet, and the file is not meant to be empty.
+    """
+    link = next((each for each in (path, *path.parents) if os.path.lexists(each)), path)
+    if os.path.islink(link) and not os.path.exists(link):
+        raise ConfigError(
+            f"cannot read '{path}': {'it' if link == path else repr(str(link))} is a link to "
+            f"'{os.path.realpath(link)}', which does not exist; mount its file system, or remove the link"
+        )
 
 
 def read_secret(path: Path, name: str) -> bytes:

@@ -8,7 +8,7 @@ import stat
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.files import FILE_BYTES_MAX, decode_text
+from ctdbpy.config.files import FILE_BYTES_MAX, check_link, decode_text
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.cluster_keys import ClusterKey, parse_keys
 
@@ -24,6 +24,7 @@ def read_keys(path: Path) -> tuple[ClusterKey, ...]:
         # O_NONBLOCK: a pipe with this name must not hold up the daemon.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     except FileNotFoundError:
+        check_link(path)
         return ()
     except OSError as error:
         raise ConfigError(f"cannot read '{path}': {error.strerror}; copy it from another node") from error

@@ -72,6 +72,13 @@ def whole_number(text: str, unit: str = "") -> int:
     return int(number)
 
 
+def spoken(value: int, unit: str) -> str:
+    """A value for people."""
+    if unit == "flag":
+        return f"{value} ({'yes' if value else 'no'})"
+    return f"{value} {unit}".rstrip()
+
+
 _NAMES: Final = {"s": "seconds", "ms": "milliseconds", "us": "microseconds", "bytes": "bytes"}
 _RULES: Final = {
     "s": "write a time, such as 15, 15 s or 5 min",

@@ -158,7 +158,8 @@ def _tunables_table(specs: tuple[TunableSpec, ...]) -> list[str]:
 
 
 def _meaning(spec: TunableSpec) -> str:
-    return f"{spec.meaning} (from {spec.least} to {spec.most})" if spec.has_bounds else spec.meaning
+    most = f"to {spec.most}" if spec.most < 0xFFFFFFFF else "up"
+    return f"{spec.meaning} (from {spec.least} {most})" if spec.has_bounds else spec.meaning
 
 
 def _cell(text: str) -> str:

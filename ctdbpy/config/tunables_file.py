@@ -12,7 +12,7 @@ import locale
 import re
 from pathlib import Path
 
-from ctdbpy.config.files import read_text
+from ctdbpy.config.files import check_link, read_text
 from ctdbpy.config.inifile import Malformed, Option, Section, parse_items
 from ctdbpy.config.old_names import ALGORITHMS, FORGOTTEN_TUNABLES, advice
 from ctdbpy.config.old_names import TUNABLES as TUNABLES_OF_OLD
@@ -47,8 +47,12 @@ def load_tunables(file: Path, directory: Path) -> tuple[Tunables, tuple[str, ...
 
 def _files_of(directory: Path, errors: list[str]) -> list[Path]:
     try:
+        check_link(directory)
         found = [path for path in directory.iterdir() if path.name.endswith(".tunables")]
     except FileNotFoundError:
+        return []
+    except ConfigError as error:
+        errors.append(f"{error}; until then it is ignored")
         return []
     except OSError as error:
         errors.append(f"cannot read '{directory}': {error.strerror}")

@@ -341,6 +341,7 @@ class Node:
         state.set_map(state.generation, state.lmasters)
         if config.watchdog_problem:
             state.trouble("watchdog", config.watchdog_problem)
+        components.configuration.begin()
         components.addresses.begin()
         components.runner.spawn("come up", self._come_up())
 

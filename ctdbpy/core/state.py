@@ -84,6 +84,7 @@ class NodeConfig:
     fences: There are fence devices. A recovery without a lost node waits until that node is fenced.
     watchdog_ms: A watchdog resets this host after this time if its guard does not feed it; 0: there is none.
     watchdog_problem: Why the configured watchdog cannot be used.
+    mistakes: What is wrong with the configuration, although the node can start with it.
     scripts_first: Event scripts run before an address is put on an interface or removed from it.
     shutdown_wait_s: How long a node that shuts down waits until others have taken its addresses.
     shutdown_extra_s: How long it then still serves records: clients claim their open files at other nodes.
@@ -106,6 +107,7 @@ class NodeConfig:
     fences: bool = False
     watchdog_ms: int = 0
     watchdog_problem: str = ""
+    mistakes: tuple[str, ...] = ()
     databases: tuple[FoundDatabase, ...] = ()
     history: str = ""
     public_addresses: tuple[PublicAddress, ...] = ()

@@ -26,10 +26,11 @@ from ctdbpy.config.configuration import (
 )
 from ctdbpy.config.facts import FILES, facts_of, facts_text
 from ctdbpy.config.fence_devices import Levels
-from ctdbpy.config.files import FILE_BYTES_MAX
+from ctdbpy.config.files import FILE_BYTES_MAX, check_link
 from ctdbpy.config.home_nodes import load_home_nodes
 from ctdbpy.config.nodes import NodeAddress, load_nodes
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.plausibility import fixed_addresses, mistakes_of
 from ctdbpy.config.public_addresses import PublicAddress, load_public_addresses
 from ctdbpy.config.script_options import script_options_text
 from ctdbpy.config.secrets import file_mode, open_to_all
@@ -129,6 +130,7 @@ class ConfigurationFiles:
         try:
             status = self._paths.cluster.stat()
         except FileNotFoundError:
+            check_link(self._paths.cluster)
             return None
         except OSError as error:
             raise ConfigError(f"cannot read '{self._paths.cluster}': {error.strerror}") from error
@@ -165,7 +167,12 @@ class ConfigurationFiles:
                 *self._other_cluster(found, look.nodes),
                 *self._cut_off(found),
             ]
-            if not problems and look.action is ConfigurationAction.STORE:
+            # The node could start with these, so they do not hide how it would run.
+            mistakes = [
+                *mistakes_of(found),
+                *fixed_addresses(found, {each.address for each in look.public_addresses}),
+            ]
+            if not problems and not mistakes and look.action is ConfigurationAction.STORE:
                 with self._storing:
                     problems += self._objections(look, found)
                     if not problems:
@@ -177,7 +184,7 @@ class ConfigurationFiles:
         return replace(
             report,
             found="" if problems else _fitting(facts_text(facts_of(found))),
-            problems=_lines(problems),
+            problems=_lines([*problems, *mistakes]),
             notes=_lines(notes),
             # Taken last: tools compare it with other nodes' clocks, and the checks may take long.
             wall_us=_wall_us(),

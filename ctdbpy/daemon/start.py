@@ -28,6 +28,7 @@ import ctdbpy
 from ctdbpy.config.addresses import host_has
 from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.plausibility import mistakes_of
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.node import Node
 from ctdbpy.core.quorum import Agreement, Quorum
@@ -526,6 +527,7 @@ class _Start:
             leader_timeout_s=float(settings.leader_timeout_s),
             lock_timeout_s=float(settings.lock_timeout_s),
             fences=bool(configuration.fences),
+            mistakes=tuple(mistakes_of(configuration)),
             databases=tuple(
                 FoundDatabase(name, health.reason(name) or "")
                 for name in persistent_files(configuration.paths.persistent, self.pnn)

@@ -304,7 +304,7 @@ class ConfigurationReport(Structure):
 
     wall_us: the node's clock, microseconds since 1970.
     source: where its configuration comes from.
-    running, found: facts, each a line `NAME = VALUE`. found is empty if there are problems.
+    running, found: facts, each a line `NAME = VALUE`. found is empty if problems keep the node from using it.
     problems, notes: lines of text.
     """
 

@@ -16,6 +16,9 @@ from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, pack_numbers
 from ctdbpy.wire.codecs import Structure
 
+#: Healthy hosts and networks have shorter delays than this every day.
+SILENCE_MS_MIN: Final = 200
+
 
 @immutable
 class TunableSpec:
@@ -43,8 +46,10 @@ class TunableSpec:
     def why_not(self, value: int) -> str:
         """Say why the tunable cannot have this value; empty if it can."""
         if value < self.least:
-            return f"{value} is less than {self.least}"
-        return f"{value} is more than {self.most}" if value > self.most else ""
+            text = f"{value} is less than {self.least} {self.unit}"
+            may_be_seconds = self.unit == "ms" and self.least <= 1000 * value <= self.most
+            return text + (f"; for {value} s, write {1000 * value}" if may_be_seconds else "")
+        return f"{value} is more than {self.most} {self.unit}" if value > self.most else ""
 
 
 @immutable
@@ -148,6 +153,16 @@ class Tunables(Structure):
             raise ValueError(f"cannot set tunable {name!r}: {value} is not from 0 to {0xFFFFFFFF}")
         return replace(self, **{_BY_NAME[name.lower()].field: value})
 
+    def conflict(self) -> str:
+        """Say why these values cannot be used together; empty if they can."""
+        silence_ms = self.heartbeat_interval * self.heartbeat_limit
+        if silence_ms >= SILENCE_MS_MIN:
+            return ""
+        return (
+            f"with HeartbeatInterval {self.heartbeat_interval} ms and HeartbeatLimit {self.heartbeat_limit}, "
+            f"a delay of {silence_ms} ms suspends a node; raise their product to {SILENCE_MS_MIN} ms"
+        )
+
     def pairs(self) -> tuple[tuple[str, int], ...]:
         """Every tunable's name and value, upstream's in their order and then ours."""
         return tuple((spec.name, getattr(self, spec.field)) for spec in (*TUNABLES, *OWN_TUNABLES))
@@ -177,13 +192,22 @@ _BOUNDS: Final = {
     # With 0, no control would be answered in time, not even those of a recovery.
     "ControlTimeout": (1, 86_400),
     "RecoverTimeout": (1, 86_400),
+    # With 0, every event, traverse or vacuum run would time out, and every attach during a recovery.
+    "EventScriptTimeout": (1, 0xFFFFFFFF),
+    "TraverseTimeout": (1, 0xFFFFFFFF),
+    "VacuumMaxRunTime": (1, 0xFFFFFFFF),
+    "DeferredAttachTO": (1, 0xFFFFFFFF),
+    # An ordinary election and recovery would take all addresses off the network.
+    "RecoveryDropAllIPs": (5, 0xFFFFFFFF),
     # Higher values would hide a dead node for too long.
     "KeepaliveInterval": (0, 3600),
-    "KeepaliveLimit": (0, 1000),
-    "HeartbeatInterval": (0, 10_000),
-    # With less than two intervals no heartbeat would be in time.
-    "HeartbeatLimit": (2, 1000),
-    "StallLimit": (0, 3_600_000),
+    # With 1, a keepalive that is a moment late would end the link.
+    "KeepaliveLimit": (2, 1000),
+    "HeartbeatInterval": (10, 10_000),
+    # A lease lasts one interval less than this, and its renewal takes up to two.
+    "HeartbeatLimit": (3, 1000),
+    # An idle daemon shows progress only a few times a second.
+    "StallLimit": (500, 3_600_000),
     # Each file gets this many hash chains, with 4 bytes and a mutex for each.
     "DatabaseHashSize": (0, 10_000_000),
     # A buffer is sent as one packet, and too long packets end the link between two nodes.

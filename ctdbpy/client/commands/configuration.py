@@ -17,7 +17,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.config.loglevels import LOG_LEVELS, parse_log_level
-from ctdbpy.config.quantities import whole_number
+from ctdbpy.config.quantities import spoken, whole_number
 from ctdbpy.config.values import Invalid
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control, decode_reply
@@ -244,13 +244,6 @@ def unit_of(name: str) -> str:
     """The unit of a tunable."""
     spec = find_tunable(name)
     return spec.unit if spec is not None else ""
-
-
-def spoken(value: int, unit: str) -> str:
-    """A value for people."""
-    if unit == "flag":
-        return f"{value} ({'yes' if value else 'no'})"
-    return f"{value} {unit}".rstrip()
 
 
 def known_tunable(connection: Connection, name: str, node: int) -> str:

@@ -25,7 +25,12 @@ def _set(components: Components, _request: Request, wanted: TunableValue) -> Rep
         return refuse(f"tunable {spec.name!r} is obsolete", _OBSOLETE)
     if problem := spec.why_not(wanted.value):
         return refuse(f"cannot set {spec.name!r}: {problem}")
-    components.state.set_tunables(components.state.tunables.replaced(wanted.name, wanted.value))
+    before = components.state.tunables
+    after = before.replaced(wanted.name, wanted.value)
+    # A conflict that the node has started with may take several steps to solve.
+    if after.conflict() and not before.conflict():
+        return refuse(f"cannot set {spec.name!r}: {after.conflict()}")
+    components.state.set_tunables(after)
     return OK
 
 

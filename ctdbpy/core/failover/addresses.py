@@ -62,7 +62,7 @@ class Addresses:
         self._state = state
         self._runner = runner
         self._run_event = run_event
-        self.table = AddressTable(state.pnn)
+        self.table = AddressTable(state.pnn, moves_addresses=state.config.moves_addresses)
         self.operations = AddressOperations(state, runner)
         self._releases: dict[str, Procedure[str]] = {}
         #: By address: the event `takeip` that is still running.

@@ -93,8 +93,11 @@ class Entry:
 class AddressTable:
     """All public addresses of one node, by their canonical text, and their interfaces, by name."""
 
-    def __init__(self, pnn: int) -> None:
+    def __init__(self, pnn: int, *, moves_addresses: bool = True) -> None:
         self._pnn = pnn
+        self._moves_addresses = moves_addresses
+        #: Addresses of the host itself. As public ones they would be removed from it.
+        self._fixed: set[str] = set()
         self.entries: dict[str, Entry] = {}
         self.interfaces: dict[str, Interface] = {}
         #: The addresses that this node serves or is taking.
@@ -153,8 +156,13 @@ class AddressTable:
         return self.stranger(wanted)
 
     def stranger(self, wanted: PublicAddress) -> str:
-        """Check that this host has the interfaces of a new or changed address. Returns an error, or ""."""
-        known = self.entries.get(SockAddr.of(wanted.address).host)
+        """Check a new or changed address against the host. Returns an error, or ""."""
+        host = SockAddr.of(wanted.address).host
+        if host in self._fixed:
+            return (
+                f"{host} is an address of this host itself; to make it public, remove it from the host first"
+            )
+        known = self.entries.get(host)
         if self._links is None or (known is not None and known.interfaces == wanted.interfaces):
             return ""
         missing = [name for name in wanted.interfaces if name not in self._links]
@@ -232,6 +240,8 @@ class AddressTable:
     def see(self, seen: HostSeen) -> list[str]:
         """Note the state of the host's interfaces. Returns a text for each change."""
         self._links = {link.name: link.is_up for link in seen.links}
+        if self._moves_addresses:
+            self._fixed = {SockAddr.of(each.address).host for each in seen.addresses} - self.entries.keys()
         changes = []
         for interface in self.interfaces.values():
             is_linked = self._links.get(interface.name, False)

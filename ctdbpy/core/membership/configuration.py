@@ -6,7 +6,7 @@ Tools ask for this before they change anything.
 
 from __future__ import annotations
 
-from ctdbpy.core.effects import LookAtConfiguration
+from ctdbpy.core.effects import LogLevel, LookAtConfiguration
 from ctdbpy.core.inputs import ConfigurationSeen, NodeAddress, PublicAddress
 from ctdbpy.core.procedures import Pending, Promise
 from ctdbpy.core.state import HEARD, State
@@ -20,6 +20,12 @@ class Configuration:
     def __init__(self, state: State) -> None:
         self._state = state
         self._looks: Pending[ConfigurationSeen] = Pending()
+
+    def begin(self) -> None:
+        """Report the mistakes that the node has started with, until it gets a new cluster file."""
+        for text in self._state.config.mistakes:
+            self._state.log(LogLevel.ERROR, text)
+        self._state.trouble("configuration", "; ".join(self._state.config.mistakes))
 
     def look(
         self, wanted: ConfigurationRequest, addresses: tuple[PublicAddress, ...], *, is_trusted: bool
@@ -67,6 +73,7 @@ class Configuration:
     def seen(self, seen: ConfigurationSeen) -> None:
         """The pump has answered."""
         if seen.names is not None:
+            self._state.trouble("configuration", "")
             names = dict(seen.names)
             for node in self._state.nodes:
                 node.name = names.get(node.pnn, "")

@@ -295,14 +295,14 @@ def test_a_file_is_copied_to_every_node_and_used(make: Cluster, config: Config, 
     told = [line for line in dry.stdout.splitlines() if not any(word in line for word in own)]
     assert sorted(told) == [
         f"every node: [cluster] cluster lock: none -> {lock} (after a restart of all nodes together)",
-        "every node: [cluster] leader timeout: 5 -> 9 (after a restart)",
+        "every node: [cluster] leader timeout: 5 s -> 9 s (after a restart)",
         "every node: [logging] log level: DEBUG -> INFO (at once)",
         "every node: address 192.0.2.8: /24 on lo -> none (at once)",
         "every node: address 192.0.2.9: none -> /24 on lo (at once)",
         "every node: node 2: none -> 127.255.255.3 (at once)",
         "every node: service all CTDB_OPTION: none -> x (at once)",
-        "every node: tunable MonitorInterval: 15 -> 44 (at once)",
-        "every node: tunable RecordHoldUs: 300 -> 7 (at once)",
+        "every node: tunable MonitorInterval: 15 s -> 44 s (at once)",
+        "every node: tunable RecordHoldUs: 300 us -> 7 us (at once)",
     ]
     asked = config(first, "apply", str(wanted))
     assert (asked.returncode, "add --yes" in asked.stderr) == (1, True)

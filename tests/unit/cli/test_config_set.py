@@ -21,9 +21,10 @@ def test_a_value_is_stored_and_used_on_every_node(make: Cluster, run: Run) -> No
     assert "'ctdbctl config import' can make one" in set_("MonitorInterval", "44").stderr
     before = start_all(daemons, "quorum: none # for now\n", log=first.base.parent / "log")
     files = [daemon.base / "cluster.yaml" for daemon in daemons]
-    assert "MonitorInterval: 15 -> 60 (at once)" in set_("MonitorInterval", "1min", "--dry-run").stdout
+    assert "MonitorInterval: 15 s -> 60 s (at once)" in set_("MonitorInterval", "1min", "--dry-run").stdout
     assert "add --yes" in set_("MonitorInterval", "1min").stderr
     assert "'LOUD' is not valid" in set_("log-level", "LOUD", "--yes").stderr
+    assert "5 is less than 500 ms; for 5 s, write 5000" in set_("StallLimit", "5", "--yes").stderr
     assert [file.read_text() for file in files] == [before] * 2
 
     with first.connect() as connection:

@@ -325,6 +325,19 @@ def test_addresses_of_an_earlier_run_are_removed_at_the_start() -> None:
     assert [each.address for each in of_kind(effects, RemoveAddress)] == [ONE]
 
 
+def test_an_address_of_the_host_itself_is_neither_added_nor_removed() -> None:
+    harness = alone()
+    own = "192.0.2.77"
+    harness.host.carried[own] = (24, "eth0")
+    harness.give(harness.host.seen())
+    harness.addresses_file = Read(0, (*LINES, PublicAddress(own, 24, ("eth0",))))
+    added = harness.ask(Control.ADD_PUBLIC_IP, AddrInfo(SockAddr(own), 24, "eth0").pack())
+    for reply in (added, harness.ask(Control.RELOAD_PUBLIC_IPS)):
+        assert f"{own} is an address of this host itself" in reply.error
+    harness.give(harness.host.seen())
+    assert own in harness.host.carried
+
+
 def test_an_address_that_the_host_refuses_is_not_served() -> None:
     harness = alone()
     harness.host.refusing.add(ONE)

@@ -281,6 +281,14 @@ def test_a_tunable_that_would_stop_the_node_is_refused_with_its_bounds(name: str
     assert harness.node.state.tunables == before
 
 
+def test_tunables_that_are_too_low_together_are_refused() -> None:
+    harness = Harness()
+    faster = TunableValue("HeartbeatInterval", 20).pack()
+    assert "a delay of 100 ms suspends a node" in harness.ask(Control.SET_TUNABLE, faster).error
+    assert harness.ask(Control.SET_TUNABLE, TunableValue("HeartbeatLimit", 10).pack()).status == 0
+    assert harness.ask(Control.SET_TUNABLE, faster).status == 0
+
+
 def test_a_file_that_cannot_be_opened_is_refused_with_its_reason() -> None:
     harness = Harness()
     harness.records.refused["bad.tdb"] = "it is corrupt"

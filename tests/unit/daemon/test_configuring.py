@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ctdbpy.client.configurations import troubles
 from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import changes, parse_facts
 from ctdbpy.config.paths import Paths
@@ -192,6 +193,20 @@ def test_a_node_is_reported_if_its_heartbeats_do_not_arrive(tmp_path: Path) -> N
     notes = files.look(LookAtConfiguration(2, *read, unheard=(1,))).notes
     assert "no heartbeats arrive from node 1 (127.0.0.2)" in notes
     assert f"UDP port {running.port} is blocked" in notes
+
+
+def test_a_stored_value_below_its_floor_is_reported_and_not_used(make: Cluster) -> None:
+    (daemon,) = make()
+    text = give_cluster_file(daemon, addresses_of(daemon), "tunables: {StallLimit: 5}\n")
+    daemon.start()
+    told = "tunable 'StallLimit' is ignored"
+    with daemon.connect() as connection:
+        assert connection.ask(Control.GET_TUNABLE, "StallLimit") == 2000
+        assert any(told in each.text for each in troubles(connection))
+        assert told in configure(daemon, ConfigurationAction.STORE, f"{text}# again\n").problems
+        assert (daemon.base / "cluster.yaml").read_text() == text
+        assert configure(daemon, ConfigurationAction.STORE, text.replace(": 5}", ": 5s}")).problems == ""
+        assert not any(told in each.text for each in troubles(connection))
 
 
 def test_a_broken_cluster_file_stops_the_start(make: Cluster) -> None:
