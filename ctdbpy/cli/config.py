@@ -17,6 +17,7 @@ from ctdbpy.cli.remote import only_on_a_node
 from ctdbpy.cli.session import Session
 from ctdbpy.client.commands import configuration as commands
 from ctdbpy.client.configurations import Finding
+from ctdbpy.client.rollback import ROLLBACK_AFTER_S, ROLLBACK_AFTER_S_MAX
 from ctdbpy.config.cluster_edits import HEADINGS, with_setting
 from ctdbpy.config.cluster_writer import cluster_data, cluster_text
 from ctdbpy.config.configuration import load
@@ -28,6 +29,13 @@ from ctdbpy.errors import ConfigError
 
 _ETC = click.Path(exists=True, file_okay=False, path_type=Path)
 _FILE = click.Path(path_type=Path)
+_rolls_back = click.option(
+    "--rollback-after",
+    type=click.IntRange(0, ROLLBACK_AFTER_S_MAX),
+    default=ROLLBACK_AFTER_S,
+    metavar="SECONDS",
+    help=f"Roll back if the cluster does not serve within this time (default {ROLLBACK_AFTER_S}; 0: never).",
+)
 
 config = group(
     "Show, check, change, import and apply the configuration. /etc/ctdbpy/cluster.yaml configures the whole "
@@ -154,6 +162,7 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
     help="Reach such nodes with this command, for example 'ssh root@{address}'. A shell command is appended.",
 )
 @click.option("--this-node", is_flag=True, help="Store FILE on this node only; - is standard input.")
+@_rolls_back
 @click.pass_obj
 def apply(
     session: Session,
@@ -162,6 +171,7 @@ def apply(
     skip_unreachable: bool,
     via: str | None,
     this_node: bool,
+    rollback_after: int,
 ) -> int:
     """Copy FILE to every node as its cluster file, and use what needs no restart.
 
@@ -169,10 +179,19 @@ def apply(
     mistake, nothing is changed on any node. Changes of nodes, public addresses, tunables, the log level and
     options of event scripts take effect at once. The command lists what needs a restart.
 
+    If the cluster does not serve as before after the change, or if this command is interrupted, the nodes
+    roll the change back.
+
     A node accepts programs that run as root, and variables that name such a program, from its own
     administrator only. If FILE changes them, it is copied by ssh, or with --via.
     """
-    ways = Ways(only_say=dry_run, skip_unreachable=skip_unreachable, via=via, this_node=this_node)
+    ways = Ways(
+        only_say=dry_run,
+        skip_unreachable=skip_unreachable,
+        via=via,
+        this_node=this_node,
+        rollback_after_s=rollback_after,
+    )
     return apply_file(session, _paths(), file, ways)
 
 
@@ -189,6 +208,7 @@ def _complete_names(_context: click.Context, _param: click.Parameter, begun: str
 @asks
 @click.option("--dry-run", is_flag=True, help="Only show what would be changed.")
 @click.option("--skip-unreachable", is_flag=True, help="Leave out nodes whose daemon cannot be reached.")
+@_rolls_back
 @click.pass_obj
 def set_(
     session: Session,
@@ -198,6 +218,7 @@ def set_(
     script: str | None,
     dry_run: bool,
     skip_unreachable: bool,
+    rollback_after: int,
 ) -> int:
     """Change one value in the cluster file, and apply the file on every node.
 
@@ -207,7 +228,9 @@ def set_(
     paths = _paths()
     before = cluster_text_of(paths.cluster)
     text = with_setting(before, str(paths.cluster), name, value, node=node, script=script)
-    ways = Ways(only_say=dry_run, skip_unreachable=skip_unreachable, via=None)
+    ways = Ways(
+        only_say=dry_run, skip_unreachable=skip_unreachable, via=None, rollback_after_s=rollback_after
+    )
     return apply_text(session, paths, text, paths.cluster, ways, made_from=before)
 
 

@@ -20,10 +20,11 @@ import click
 from ctdbpy.cli.config_host import cluster_text_of
 from ctdbpy.cli.node_exec import login
 from ctdbpy.cli.session import Session
-from ctdbpy.client.applying import TOGETHER, carry_out, make_plan
+from ctdbpy.client.applying import KEEP_THERE_S, TOGETHER, carry_out, make_plan
 from ctdbpy.client.commands import configuration
 from ctdbpy.client.configurations import ask_nodes, with_name
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.rollback import ROLLBACK_AFTER_S
 from ctdbpy.config.cluster_file import ClusterFile
 from ctdbpy.config.cluster_reader import read_cluster
 from ctdbpy.config.files import decode_text
@@ -32,9 +33,9 @@ from ctdbpy.config.secrets import has_secrets
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest
 
-_VIA_S: Final = 60.0
 #: The command with which a node's administrator stores the file there. The file is its standard input.
 _KEEP: Final = "ctdbctl config apply --this-node --yes -"
+_ROLLED_BACK: Final = "rolled back; the nodes keep the new file as cluster.yaml.rejected\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,7 @@ class Ways:
     skip_unreachable: bool
     via: str | None
     this_node: bool = False
+    rollback_after_s: int = ROLLBACK_AFTER_S
 
 
 def apply_file(session: Session, paths: Paths, file: Path | None, ways: Ways) -> int:
@@ -78,12 +80,21 @@ def apply_text(
             made_from=made_from,
         )
         said = plan.told()
-        _show_changes(session, said, ways)
+        _show_changes(session, said, plan.warnings, ways)
         if ways.only_say:
             return 0
         if said:
             session.confirm(f"'{source}' is copied to node {_numbers(plan.reachable)}")
-        failures = carry_out(cluster, plan, lambda pnn, why: _keep_there(cluster, pnn, text, why, ways.via))
+        done = carry_out(
+            cluster,
+            plan,
+            lambda pnn, why: _keep_there(cluster, pnn, text, why, ways.via),
+            rollback_after_s=ways.rollback_after_s,
+        )
+        _warn(done.warnings)
+        failures = list(done.failed)
+        if done.rolled_back:
+            return _report(session, (), (), {}, failures, done.rolled_back)
         if ways.via is not None:
             for pnn in (*plan.absent, *plan.fresh):
                 failures += _bring(ways.via, pnn, plan.wanted, text, paths)
@@ -92,22 +103,32 @@ def apply_text(
 
 def _apply_by_api(session: Session, text: str, source: Path, ways: Ways) -> int:
     skips = ways.skip_unreachable
-    said = session.run(configuration.apply, text=text, dry_run=True, skip_unreachable=skips).changes
-    _show_changes(session, said, ways)
+    plan = session.run(configuration.apply, text=text, dry_run=True, skip_unreachable=skips)
+    said = plan.changes
+    _show_changes(session, said, plan.warnings, ways)
     if ways.only_say:
         return 0
     if said:
         session.confirm(f"'{source}' is copied to the nodes")
-    done = session.run(configuration.apply, text=text, skip_unreachable=skips)
+    done = session.run(
+        configuration.apply, text=text, skip_unreachable=skips, rollback_after_s=ways.rollback_after_s
+    )
+    _warn([each for each in done.warnings if each not in plan.warnings])
     restarts = {each.node: list(each.settings) for each in done.restart}
-    return _report(session, done.kept, done.new, restarts, done.failed)
+    return _report(session, done.kept, done.new, restarts, done.failed, done.rolled_back)
 
 
-def _show_changes(session: Session, said: Sequence[str], ways: Ways) -> None:
+def _show_changes(session: Session, said: Sequence[str], warnings: Sequence[str], ways: Ways) -> None:
     show = click.echo if not session.as_json else _to_stderr
     show("".join(f"{line}\n" for line in said) or "every node has this configuration already\n", nl=False)
+    _warn(warnings)
     if ways.only_say and session.as_json:
-        session.show({"changes": said})
+        session.show({"changes": said, "warnings": warnings})
+
+
+def _warn(warnings: Sequence[str]) -> None:
+    for text in warnings:
+        _to_stderr(f"warning: {text}")
 
 
 def _report(
@@ -116,9 +137,11 @@ def _report(
     fresh: Collection[int],
     restarts: Mapping[int, list[str]],
     failures: Sequence[str],
+    rolled_back: str = "",
 ) -> int:
     answer = {"kept": sorted(kept), "new": list(fresh), "failed": failures, "restart": restarts}
-    session.show(answer, lambda _answer: _outcome(kept, fresh, restarts))
+    told = _ROLLED_BACK if rolled_back else _outcome(kept, fresh, restarts)
+    session.show({**answer, "rolled_back": rolled_back}, lambda _answer: told)
     for failure in failures:
         _to_stderr(f"ctdbctl: {failure}")
     return 1 if failures else 0
@@ -162,7 +185,7 @@ def _keep_there(cluster: Cluster, pnn: int, text: str, why: str, via: str | None
     carrier = shlex.split(via.format(address=address, name=pnn)) if via else [*login(), address]
     try:
         done = subprocess.run(
-            [*carrier, _KEEP], input=text.encode(), capture_output=True, timeout=_VIA_S, check=False
+            [*carrier, _KEEP], input=text.encode(), capture_output=True, timeout=KEEP_THERE_S, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as wrong:
         return [f"node {pnn}: {why}; '{carrier[0]}' could not reach it: {wrong}"]
@@ -185,7 +208,9 @@ def _bring(via: str, pnn: int, wanted: ClusterFile, text: str, paths: Paths) -> 
     )
     try:
         argv = [*shlex.split(via.format(address=node.address, name=node.name or node.number)), script]
-        done = subprocess.run(argv, input=text.encode(), capture_output=True, timeout=_VIA_S, check=False)
+        done = subprocess.run(
+            argv, input=text.encode(), capture_output=True, timeout=KEEP_THERE_S, check=False
+        )
     except (OSError, subprocess.TimeoutExpired, ValueError, KeyError, IndexError) as wrong:
         return [f"node {pnn}: cannot copy the file there with '{via}': {wrong}"]
     if done.returncode != 0:

@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Brings a cluster file to every node.
 
-First all nodes check the file, then all store it, then all use what needs no restart.
+First all nodes check the file, then all store it, then all use what needs no restart. If the cluster
+does not serve afterwards, the change is rolled back.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +16,7 @@ from ctdbpy.client import addresses
 from ctdbpy.client.configurations import ask_nodes, with_name
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
+from ctdbpy.client.rollback import CALM_S, ROLLBACK_AFTER_S, ROLLBACK_AFTER_S_MAX, Trial
 from ctdbpy.config.cluster_file import ClusterFile
 from ctdbpy.config.cluster_reader import read_cluster
 from ctdbpy.config.facts import (
@@ -34,6 +36,7 @@ from ctdbpy.config.loglevels import LOG_LEVELS
 from ctdbpy.config.plausibility import file_mistakes
 from ctdbpy.config.quantities import spoken
 from ctdbpy.config.table import SETTINGS
+from ctdbpy.core.quorum import Quorum, Rule
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -58,6 +61,8 @@ _Changes = Mapping[int, list[tuple[str, str | None, str | None]]]
 #: Stores the file on a node that accepts it from its own administrator only: (node, its objection) ->
 #: failures.
 KeepThere = Callable[[int, str], list[str]]
+#: The longest time that it may take.
+KEEP_THERE_S: Final = 60
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +70,8 @@ class Plan:
     """A cluster file that all reachable nodes have accepted, and what it would change.
 
     absent: Nodes of the file and the cluster that cannot be asked. fresh: Nodes that are not in the cluster
-    yet. replaces: The only file that it may replace, as in the fact FILES; "" for any.
+    yet. replaces: The only file that it may replace, as in the fact FILES; "" for any. warnings: Dangers
+    of the change.
     """
 
     text: str
@@ -76,6 +82,7 @@ class Plan:
     fresh: tuple[int, ...]
     changes: _Changes
     replaces: str = ""
+    warnings: tuple[str, ...] = ()
 
     def told(self) -> list[str]:
         """The changes as lines of text."""
@@ -84,6 +91,21 @@ class Plan:
     def restarts(self) -> dict[int, list[str]]:
         """By node, the settings that it uses only after a restart."""
         return {pnn: names for pnn, changed in self.changes.items() if (names := _need_restart(changed))}
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """How a change has ended. rolled_back: Why it was, "" if it stays. failures: What else went wrong."""
+
+    failures: list[str]
+    warnings: list[str]
+    rolled_back: str = ""
+
+    @property
+    def failed(self) -> tuple[str, ...]:
+        """Everything that went wrong, the rollback first."""
+        text = f"the change was rolled back, because the cluster did not serve after it: {self.rolled_back}"
+        return (text, *self.failures) if self.rolled_back else tuple(self.failures)
 
 
 def make_plan(
@@ -112,30 +134,77 @@ def make_plan(
     replaces = "" if made_from is None else identity_of(read_cluster(made_from, str(source)))
     if replaces:
         _kept(cluster, reachable, replaces)
-    changed = _look(cluster, text, source, reachable)
+    changed, quorum = _look(cluster, text, source, reachable)
     fresh = _fresh(wanted, nodes)
-    return Plan(text, source, wanted, tuple(reachable), tuple(absent), tuple(fresh), changed, replaces)
+    warnings = tuple(_no_spare_node(wanted, quorum, reachable, fresh))
+    return Plan(
+        text, source, wanted, tuple(reachable), tuple(absent), tuple(fresh), changed, replaces, warnings
+    )
 
 
-def carry_out(cluster: Cluster, plan: Plan, keep_there: KeepThere) -> list[str]:
-    """Have all nodes store the file and use it. Returns what went wrong with its use.
+def carry_out(
+    cluster: Cluster, plan: Plan, keep_there: KeepThere, *, rollback_after_s: int = ROLLBACK_AFTER_S
+) -> Outcome:
+    """Have all nodes store the file and use it. Roll back if the cluster does not serve as before.
+
+    rollback_after_s: How long the cluster has for that; with 0 the change stays in any case.
 
     Raises ClientError if a node does not store it. The text says whether others have done so.
     """
+    if not 0 <= rollback_after_s <= ROLLBACK_AFTER_S_MAX:
+        raise ClientError(
+            f"cannot wait {rollback_after_s} s for a rollback: the most is {ROLLBACK_AFTER_S_MAX} s"
+        )
     kept = _kept(cluster, plan.reachable, plan.replaces)
+    trial = Trial(cluster, plan.reachable, ROLLBACK_AFTER_S)
+
+    def keep_in_time(pnn: int, why: str) -> list[str]:
+        trial.extend(KEEP_THERE_S + ROLLBACK_AFTER_S)
+        return keep_there(pnn, why)
+
     first, *others = sorted(plan.reachable)
     # Always begin with the same node. If two administrators apply files at the same time, that node refuses
     # the second one before anything is changed.
-    failures = _store(cluster, plan.text, [first], kept, keep_there)
+    failures = _store(cluster, plan.text, [first], kept, keep_in_time)
     if failures:
+        trial.confirm()
         raise ClientError(f"cannot apply it, nothing was changed: {'; '.join(failures)}")
-    failures = _store(cluster, plan.text, others, kept, keep_there)
-    if failures:
+    try:
+        unstored = _store(cluster, plan.text, others, kept, keep_in_time)
+        outcome = _try(cluster, plan, trial, rollback_after_s, is_stored=not unstored)
+    except ClientError as wrong:
+        raise ClientError(f"{wrong}; the change is not confirmed, so the nodes roll it back") from wrong
+    if unstored and not outcome.rolled_back:
         raise ClientError(
-            f"cannot store '{plan.source}' on every node: {'; '.join(failures)}; the other nodes have stored "
+            f"cannot store '{plan.source}' on every node: {'; '.join(unstored)}; the other nodes have stored "
             "it, but use only its script options yet: correct that, and apply the file again"
         )
-    return _use(cluster, plan.changes)
+    return replace(outcome, failures=[*unstored, *outcome.failures])
+
+
+def _try(cluster: Cluster, plan: Plan, trial: Trial, limit_s: int, *, is_stored: bool) -> Outcome:
+    """Have the nodes use the file if all have stored it, and end the trial."""
+    changed = plan.changes if is_stored else {}
+    names = {name for each in plan.changes.values() for name, _before, _after in each}
+    is_wanted = limit_s > 0 and not all(map(_needs_restart, names - {FILES, _LOG_LEVEL}))
+    if not (is_wanted and trial.was_serving):
+        failures = trial.confirm()
+        warnings = ["the cluster did not serve before, so the change stays in any case"] if is_wanted else []
+        return Outcome([*failures, *_use(cluster, changed)], warnings)
+    failures = trial.extend(limit_s + CALM_S)
+    hurried = Cluster(cluster.connection, limit_s=min(cluster.limit_s, limit_s), progress=cluster.progress)
+    # A value that arrived after a node's rollback would stay there.
+    failures += _use(hurried, changed, lambda: trial.left_s > 0)
+    harm = trial.watch()
+    if not harm:
+        return Outcome([*failures, *trial.confirm()], [])
+    failures = []
+    for pnn in trial.unguarded:
+        failures += _use_numbers(cluster, pnn, [(name, new, old) for name, old, new in changed.get(pnn, ())])
+        failures.append(
+            f"node {pnn} cannot roll back by itself, and has the new file; apply the previous one"
+        )
+    return Outcome([*failures, *trial.roll_back()], [], harm)
 
 
 # -- before anything is changed -------------------------------------------------------------------
@@ -154,8 +223,21 @@ def _fresh(wanted: ClusterFile, nodes: Collection[NodeEntry]) -> list[int]:
     return [node.number for node in wanted.nodes if not node.deleted and node.number not in known]
 
 
-def _look(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) -> _Changes:
-    """What the file would change on each node. Raises ClientError with the problems that any node finds."""
+def _no_spare_node(
+    wanted: ClusterFile, quorum: Quorum, running: Collection[int], fresh: Collection[int]
+) -> Iterator[str]:
+    """Warn if new nodes raise the majority so far that it needs every node that runs."""
+    rule = Rule(quorum, tuple(sorted(wanted.at_site(wanted.home_site))))
+    voters, missing = rule.voters.intersection(running), rule.voters.intersection(fresh)
+    if missing and len(voters) == rule.votes:
+        yield (
+            f"from now on nodes need {rule}: until node {_numbers(missing)} runs, the cluster stops if any "
+            f"of node {_numbers(voters)} fails; start the new node right after this"
+        )
+
+
+def _look(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) -> tuple[_Changes, Quorum]:
+    """What the file would change on each node, and its quorum. Raises ClientError with their problems."""
     request = ConfigurationRequest(ConfigurationAction.CHECK, text)
     reports, findings = ask_nodes(cluster.connection, request, nodes)
     problems = [each.text for each in findings]
@@ -163,10 +245,9 @@ def _look(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) -> 
         problems += [f"node {pnn}: {with_name(line, source)}" for line in report.problems.splitlines()]
     if problems:
         raise ClientError("cannot apply it, nothing was changed: " + "\n".join(problems))
-    return {
-        pnn: list(changes(parse_facts(report.running), parse_facts(report.found)))
-        for pnn, report in reports.items()
-    }
+    found = {pnn: parse_facts(report.found) for pnn, report in reports.items()}
+    changed = {pnn: list(changes(parse_facts(report.running), found[pnn])) for pnn, report in reports.items()}
+    return changed, Quorum(found[cluster.connection.pnn][QUORUM])
 
 
 def _check_deleted(
@@ -245,16 +326,13 @@ def _store(
     return failures
 
 
-def _use(cluster: Cluster, plan: _Changes) -> list[str]:
-    """Have nodes use what needs no restart. Tries every step, and returns what went wrong."""
+def _use(cluster: Cluster, plan: _Changes, is_in_time: Callable[[], bool] = lambda: True) -> list[str]:
+    """Have nodes use what needs no restart. Tries every step that is in time, and returns what went wrong."""
     failures: list[str] = []
     for pnn, changed in plan.items():
-        # Raise values before others are lowered: a node refuses tunables that are too low together.
-        for name, _before, after in sorted(changed, key=lambda each: _is_lowered(*each)):
-            try:
-                _use_number(cluster, pnn, name, after)
-            except ClientError as wrong:
-                failures.append(f"node {pnn}: {wrong}")
+        failures += _use_numbers(cluster, pnn, changed, is_in_time)
+    if not is_in_time():
+        return failures
     if any(
         name.startswith((NODE, FENCE)) or name == QUORUM
         for changed in plan.values()
@@ -269,6 +347,23 @@ def _use(cluster: Cluster, plan: _Changes) -> list[str]:
             addresses.reload(cluster, moved)
         except ClientError as wrong:
             failures.append(str(wrong))
+    return failures
+
+
+def _use_numbers(
+    cluster: Cluster,
+    pnn: int,
+    changed: list[tuple[str, str | None, str | None]],
+    is_in_time: Callable[[], bool] = lambda: True,
+) -> list[str]:
+    failures = []
+    # Raise values before others are lowered: a node refuses tunables that are too low together.
+    for name, _before, after in sorted(changed, key=lambda each: _is_lowered(*each)):
+        try:
+            if is_in_time():
+                _use_number(cluster, pnn, name, after)
+        except ClientError as wrong:
+            failures.append(f"node {pnn}: {wrong}")
     return failures
 
 

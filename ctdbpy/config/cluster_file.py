@@ -80,7 +80,7 @@ class ScriptOption:
 
 @dataclass(frozen=True, slots=True)
 class ClusterFile:
-    """The whole file. `source` is its name in errors, `digest` identifies its text.
+    """The whole file. `source` is its name in errors, `digest` identifies its `text`.
 
     main_site: As written; "" if the file does not name it.
     too_low: A message for each tunable that is left out because it is below its floor.
@@ -94,6 +94,7 @@ class ClusterFile:
     services: tuple[ScriptOption, ...] = ()
     main_site: str = ""
     digest: str = field(default="", compare=False)
+    text: str = field(default="", compare=False, repr=False)
     too_low: tuple[str, ...] = field(default=(), compare=False)
 
     @property

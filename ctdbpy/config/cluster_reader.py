@@ -88,7 +88,7 @@ def read_what_is_right(text: str, source: str) -> tuple[ClusterFile, list[str]]:
     reader = _Reader(source)
     file = reader.read(parse_yaml(text, source))
     digest = hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()
-    return replace(file, digest=digest[:DIGEST_LETTERS]), reader.problems()
+    return replace(file, digest=digest[:DIGEST_LETTERS], text=text), reader.problems()
 
 
 class _Reader(TreeReader):

@@ -20,6 +20,7 @@ from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.shared_disk import SharedDisk
 from ctdbpy.core.fencing.third_nodes import ThirdNodes
 from ctdbpy.core.fencing.watchdogs import Watchdogs
+from ctdbpy.core.inputs import PublicAddress
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.agreeing import Agreeing
 from ctdbpy.core.leader.cluster_lock import ClusterLock
@@ -46,6 +47,7 @@ from ctdbpy.core.membership.refusals import Refusals
 from ctdbpy.core.membership.returns import Returns
 from ctdbpy.core.membership.serve_lease import ServeLease
 from ctdbpy.core.membership.sites import Sites
+from ctdbpy.core.membership.trials import Trials
 from ctdbpy.core.memory import MemoryReport, report
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.attaches import Attaches
@@ -135,6 +137,7 @@ class Components:
         self.address_repair = AddressRepair(state, self.runner, self.addresses)
         self.connections = Connections(state, self.routing, self.addresses.table)
         self.placement_reasons = PlacementReasons(state)
+        self.trials = Trials(state, self.runner, self.configuration, self.reload_nodes, self._put_back)
         self.homes = Homes(state, self.runner)
         self.takeovers = Takeovers(
             state,
@@ -203,6 +206,7 @@ class Components:
             self.routing,
             self.links,
             self.agreements,
+            self.trials,
             self.flags,
             self.health,
             self.serve_lease,
@@ -223,6 +227,15 @@ class Components:
 
     def _is_releasing(self) -> bool:
         return self.addresses.is_releasing
+
+    async def reload_nodes(self) -> str:
+        """Use the nodes that the files list now. Returns why not, or ""."""
+        read = await self.links.read_file()
+        return read.error or self.links.reload(read)
+
+    def _put_back(self, addresses: tuple[PublicAddress, ...]) -> str:
+        self.addresses.run_reason = "a change of the configuration was rolled back"
+        return self.addresses.use(addresses)
 
     @property
     def deadline_s(self) -> float | None:

@@ -14,7 +14,7 @@ from ctdbpy.core.inputs import NodeAddress, PublicAddress
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.values import immutable
 from ctdbpy.wire.addresses import Connection
-from ctdbpy.wire.extensions import ConfigurationAction
+from ctdbpy.wire.extensions import ConfigurationAction, TrialStep
 from ctdbpy.wire.tunables import Tunables
 
 
@@ -324,6 +324,7 @@ class LookAtConfiguration:
     is_trusted: a program on this host asks, or a node over a secure link. Others may not change which
         programs run as root here.
     unheard: connected nodes from which no heartbeats arrive.
+    step: if given, take this step of a trial with the files instead.
     The other fields say how the node runs now, which may have changed since its start.
     """
 
@@ -338,6 +339,7 @@ class LookAtConfiguration:
     replaces: str = ""
     is_trusted: bool = True
     quorum: Quorum = Quorum.NONE
+    step: TrialStep | None = None
 
 
 @immutable

@@ -298,11 +298,13 @@ class ConfigurationSeen:
     """How the node would run (`effects.LookAtConfiguration`). `report` is a packed ConfigurationReport.
 
     names: By pnn: node names of a configuration file that was stored now. None: no file was stored.
+    mistakes: Those of that file. Only one that was put back by a rollback can have any.
     """
 
     look_id: int
     report: bytes
     names: tuple[tuple[int, str], ...] | None = None
+    mistakes: tuple[str, ...] = ()
 
 
 @immutable

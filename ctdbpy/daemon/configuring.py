@@ -37,6 +37,7 @@ from ctdbpy.config.secrets import file_mode, open_to_all
 from ctdbpy.config.upstream_files import private_problems
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.quorum import Quorum
+from ctdbpy.daemon.previous_file import PreviousFile
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.addresses import primary_name
 from ctdbpy.host.whole_files import replace_file
@@ -46,6 +47,7 @@ from ctdbpy.wire.extensions import (
     NEEDS_ADMINISTRATOR,
     ConfigurationAction,
     ConfigurationReport,
+    TrialStep,
 )
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates
 
@@ -84,10 +86,15 @@ class ConfigurationFiles:
         #: Each `look` runs in its own thread, but only one at a time may store a file.
         self._storing = threading.Lock()
         self._known: tuple[tuple[int, ...], Configuration] | None = None
+        #: The cluster file that was used last. An administrator may have edited the one on disk since.
+        self._used = running.cluster
+        #: During a trial: the file to put back.
+        self._previous: PreviousFile | None = None
 
     def nodes(self) -> tuple[tuple[inputs.NodeAddress, ...], Quorum]:
         """Return the nodes that the files list now, and the quorum for that number. Raises ConfigError."""
         found = self._cluster()
+        self._used = None if found is None else found.cluster
         self._nodes = load_nodes(self._running.paths.nodes) if found is None else found.nodes
         settings = self._running.settings if found is None else found.settings
         quorum = settings.quorum_for(
@@ -103,6 +110,7 @@ class ConfigurationFiles:
     def public_addresses(self) -> tuple[inputs.PublicAddress, ...]:
         """Return this node's public addresses from the files as they are now. Raises ConfigError."""
         found = self._cluster()
+        self._used = None if found is None else found.cluster
         if found is not None:
             return core_public(found.public_addresses)
         addresses = load_public_addresses(self._paths.public_addresses)
@@ -189,6 +197,25 @@ class ConfigurationFiles:
             # Taken last: tools compare it with other nodes' clocks, and the checks may take long.
             wall_us=_wall_us(),
         )
+
+    def take_step(self, look_id: int, step: TrialStep) -> inputs.ConfigurationSeen:
+        """Begin a trial, or end it: with the present file, or with the one that was used before it."""
+        is_restored, problems = False, ""
+        with self._storing:
+            previous, self._previous = self._previous, None
+            try:
+                if step is TrialStep.BEGIN:
+                    self._previous = PreviousFile(self._paths.cluster, self._used.text if self._used else "")
+                elif previous is not None and step is TrialStep.CONFIRM:
+                    previous.discard()
+                elif previous is not None and (is_restored := previous.restore()):
+                    self._use(load_kept(self._paths, self._pnn))
+            except (ConfigError, OSError) as error:
+                problems = _lines([f"cannot end the trial of '{self._paths.cluster}': {error}"])
+        report = ConfigurationReport(_wall_us(), problems=problems).pack()
+        if not is_restored:
+            return inputs.ConfigurationSeen(look_id, report)
+        return inputs.ConfigurationSeen(look_id, report, self.node_names(), tuple(mistakes_of(self._running)))
 
     def _objections(self, look: effects.LookAtConfiguration, found: Configuration) -> list[str]:
         """Return why a file without mistakes may still not replace the present one."""
@@ -295,12 +322,15 @@ class ConfigurationFiles:
             mode = file_mode(found, path.stat().st_mode & 0o7777 if path.exists() else _MODE)
             if path.exists():
                 replace_file(path.with_name(path.name + OLD_SUFFIX), path.read_bytes(), mode)
+            if self._previous is not None:
+                self._previous.save(text.encode(), mode)
             replace_file(path, text.encode(), mode)
         except OSError as error:
             raise ConfigError(f"cannot write '{path}': {error.strerror}") from error
 
     def _use(self, found: Configuration) -> None:
         """Apply what takes effect at once: script options, node names, and whether links may be plain."""
+        self._used = found.cluster
         security = found.settings.link_security
         settings = replace(self._running.settings, link_security=security)
         self._running = replace(

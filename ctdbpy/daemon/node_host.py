@@ -302,6 +302,9 @@ class NodeHost:
         self.step(inputs.AgreementKept(keep_id, error))
 
     async def _look(self, look: effects.LookAtConfiguration) -> None:
+        if look.step is not None:
+            await self._in_thread(partial(self.files.take_step, look.look_id, look.step))
+            return
         report = await asyncio.to_thread(self.files.look, look)
         is_kept = look.action is ConfigurationAction.STORE and not report.problems
         names = self.files.node_names() if is_kept else None

@@ -58,6 +58,7 @@ from ctdbpy.daemon.locks import LockWaiters
 from ctdbpy.daemon.long_waits import LongWaits
 from ctdbpy.daemon.node_host import NodeHost
 from ctdbpy.daemon.poller import Poller
+from ctdbpy.daemon.previous_file import restore_at_start
 from ctdbpy.daemon.processes import keep_own_build
 from ctdbpy.daemon.pump import Pump
 from ctdbpy.daemon.records import FileLayout, LocalRecords
@@ -133,10 +134,12 @@ def run(
     """
     try:
         base = Paths.from_environment(os.environ)
+        notes = restore_at_start(base.cluster)
         configuration = load(base)
     except ConfigError as error:
         sys.stderr.write(f"{error}\n")
         return EXIT_CANNOT_START
+    configuration = replace(configuration, warnings=(*notes, *configuration.warnings))
     if log_level is not None:
         configuration = replace(configuration, settings=replace(configuration.settings, log_level=log_level))
     with ExitStack() as stack:

@@ -26,12 +26,13 @@ def replace_file(path: Path, data: bytes, mode: int) -> None:
 
 def put_in_place(draft: Path, path: Path) -> None:
     """Give a finished file its name, on the same file system. Raises OSError."""
-    _sync(draft)
+    sync(draft)
     draft.replace(path)
-    _sync(path.parent)
+    sync(path.parent)
 
 
-def _sync(path: Path) -> None:
+def sync(path: Path) -> None:
+    """Write a file, or the names in a directory, to disk. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -327,6 +327,42 @@ class ConfigurationReport(Structure):
         return cls(wall_us, *(_read_text(reader, field, CONFIGURATION_TEXT_MAX) for field in fields))
 
 
+#: A node rolls a change back after this time at the latest.
+TRIAL_S_MAX: Final = 3600
+
+
+class TrialStep(IntEnum):
+    """Steps of the trial of a new configuration."""
+
+    BEGIN = 0
+    """Note the present configuration, and return to it after `limit_s`."""
+    EXTEND = 1
+    """Return to it `limit_s` from now instead."""
+    CONFIRM = 2
+    ROLL_BACK = 3
+
+
+@immutable
+class TrialRequest(Structure):
+    """A step of a trial. trial_id: chosen by the program that begins it; not 0."""
+
+    SIZE: ClassVar[int] = 12
+    #: The status if a node cannot take the step. A node that takes no part in trials answers with -1.
+    REFUSED: ClassVar[int] = 1
+
+    step: int
+    trial_id: int
+    limit_s: int = 0
+
+    def write(self, writer: Writer) -> None:
+        for field in ("step", "trial_id", "limit_s"):
+            writer.u32(getattr(self, field), field)
+
+    @classmethod
+    def read(cls, reader: Reader) -> Self:
+        return cls(reader.u32("step"), reader.u32("trial_id"), reader.u32("limit_s"))
+
+
 def _write_long(writer: Writer, text: str, field: str) -> None:
     data = encode_text(text, field)
     if len(data) > CONFIGURATION_TEXT_MAX:

@@ -44,6 +44,7 @@ from ctdbpy.wire.extensions import (
     ReasonReport,
     Reasons,
     ServedConnections,
+    TrialRequest,
     reason_text,
 )
 from ctdbpy.wire.fences import FenceState, FenceStates, Silence, Silences
@@ -173,6 +174,7 @@ __all__ = [
     "TraverseAllExt",
     "TraverseStart",
     "TraverseStartExt",
+    "TrialRequest",
     "TunableList",
     "TunableValue",
     "Tunables",

@@ -15,6 +15,7 @@ from ctdbpy.client.commands.targets import target
 from ctdbpy.client.configurations import ask_nodes, compare, mistakes, skewed_clocks, troubles
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.rollback import ROLLBACK_AFTER_S
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.config.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.config.quantities import spoken, whole_number
@@ -129,7 +130,8 @@ class Applied(Answer):
     """A cluster file has been brought to all nodes, or with `dry_run` would be.
 
     changes: In words. kept: Nodes that have stored it. new: Nodes that are not in the cluster yet, and need a
-    copy. failed: What did not work. restart: What nodes use only after a restart.
+    copy. failed: What did not work. restart: What nodes use only after a restart. rolled_back: Why the change
+    was rolled back; then `failed` says so, too. warnings: Dangers of the change.
     """
 
     changes: tuple[str, ...]
@@ -137,6 +139,8 @@ class Applied(Answer):
     new: tuple[int, ...] = ()
     failed: tuple[str, ...] = ()
     restart: tuple[Restart, ...] = ()
+    rolled_back: str = ""
+    warnings: tuple[str, ...] = ()
 
 
 def check(cluster: Cluster, *, text: str = "") -> Checked:
@@ -156,19 +160,39 @@ def check(cluster: Cluster, *, text: str = "") -> Checked:
     return Checked(tuple(ConfigurationFinding(each.level, each.text) for each in found))
 
 
-def apply(cluster: Cluster, *, text: str, dry_run: bool = False, skip_unreachable: bool = False) -> Applied:
+def apply(
+    cluster: Cluster,
+    *,
+    text: str,
+    dry_run: bool = False,
+    skip_unreachable: bool = False,
+    rollback_after_s: int | None = None,
+) -> Applied:
     """Bring a cluster file to every node, and use what needs no restart.
 
     If a node finds a mistake, nothing is changed on any node. Programs that run as root can only be changed
     by `ctdbctl config apply` on a node. skip_unreachable: Leave out nodes that cannot be reached.
+    rollback_after_s: Roll the change back if the cluster does not serve as before within this time; 30 by
+    default, 0 for never.
     """
     plan = make_plan(cluster, text, Path(GIVEN_FILE), skip_unreachable=skip_unreachable)
     changes = tuple(plan.told())
     if dry_run:
-        return Applied(changes)
-    failures = carry_out(cluster, plan, lambda pnn, why: [f"node {pnn}: {why}"])
+        return Applied(changes, warnings=plan.warnings)
+    limit_s = ROLLBACK_AFTER_S if rollback_after_s is None else rollback_after_s
+    done = carry_out(cluster, plan, lambda pnn, why: [f"node {pnn}: {why}"], rollback_after_s=limit_s)
+    if done.rolled_back:
+        return Applied(changes, failed=done.failed, rolled_back=done.rolled_back)
     restarts = (Restart(pnn, tuple(names)) for pnn, names in plan.restarts().items())
-    return Applied(changes, plan.reachable, plan.fresh, tuple(failures), tuple(restarts))
+    return Applied(
+        changes,
+        plan.reachable,
+        plan.fresh,
+        done.failed,
+        tuple(restarts),
+        "",
+        (*plan.warnings, *done.warnings),
+    )
 
 
 # -- tunables -----------------------------------------------------------------------------------------

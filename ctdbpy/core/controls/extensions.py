@@ -23,6 +23,7 @@ from ctdbpy.wire.structures import (
     Profiles,
     ServedConnections,
     SockAddr,
+    TrialRequest,
 )
 
 #: GET_CONNECTIONS is answered after this time, even if the number of connections has not changed.
@@ -109,14 +110,28 @@ async def _configure(components: Components, request: Request, wanted: Configura
     if action is ConfigurationAction.STORE:
         asker = components.self_reports.asked_by(request)
         components.state.log(LogLevel.NOTICE, f"a new cluster file is to be stored here: {asker}")
-    addresses = tuple(
+    is_trusted = _is_trusted(components, request)
+    seen = await components.configuration.look(wanted, _public_addresses(components), is_trusted=is_trusted)
+    return Reply(data=seen.report)
+
+
+async def _try_configuration(components: Components, request: Request, wanted: TrialRequest) -> Reply:
+    if components.state.link_states.has_key and not _is_trusted(components, request):
+        return refuse("a node with a cluster key accepts no change of its configuration over a plain link")
+    problem = await components.trials.take(wanted, _public_addresses(components))
+    return refuse(problem, TrialRequest.REFUSED) if problem else OK
+
+
+def _is_trusted(components: Components, request: Request) -> bool:
+    return request.client is not None or request.pnn in components.state.link_states.secure
+
+
+def _public_addresses(components: Components) -> tuple[PublicAddress, ...]:
+    return tuple(
         PublicAddress(each.address, each.prefix, each.interfaces)
         for each in components.addresses.table.entries.values()
         if not each.is_leaving
     )
-    is_trusted = request.client is not None or request.pnn in components.state.link_states.secure
-    seen = await components.configuration.look(wanted, addresses, is_trusted=is_trusted)
-    return Reply(data=seen.report)
 
 
 async def _scripts(components: Components, _request: Request, event: str) -> Reply:
@@ -198,6 +213,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.GET_CONNECTIONS: _connections,
     Control.GET_LEADER: _leader,
     Control.CONFIGURE: _configure,
+    Control.TRY_CONFIGURATION: _try_configuration,
     Control.CONFIRM_FENCED: _confirm_fenced,
     Control.LEAVE_OUT: _leave_out,
     Control.GET_PROFILES: _profiles,

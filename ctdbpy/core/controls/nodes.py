@@ -75,8 +75,7 @@ def _ban(components: Components, _request: Request, _value: None) -> Reply:
 
 
 async def _reload(components: Components, _request: Request, _value: None) -> Reply:
-    read = await components.links.read_file()
-    reason = read.error or components.links.reload(read)
+    reason = await components.reload_nodes()
     return refuse(f"cannot reload the nodes file: {reason}") if reason else OK
 
 

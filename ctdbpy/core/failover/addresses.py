@@ -357,11 +357,13 @@ class Addresses:
         read = await promise
         if read.error:
             return f"cannot reload the public addresses: {read.error}"
-        if strangers := "; ".join(
-            problem for each in read.addresses if (problem := self.table.stranger(each))
-        ):
+        return self.use(read.addresses)
+
+    def use(self, addresses: tuple[PublicAddress, ...]) -> str:
+        """Make these the public addresses of this node, as `reload` does. Returns an error, or ""."""
+        if strangers := "; ".join(problem for each in addresses if (problem := self.table.stranger(each))):
             return f"cannot reload the public addresses, none is changed: {strangers}"
-        listed = {each.address: each for each in read.addresses}
+        listed = {each.address: each for each in addresses}
         for entry in list(self.table.entries.values()):
             wanted = listed.pop(entry.address, None)
             if wanted is None:

@@ -11,7 +11,8 @@ from ctdbpy.core.inputs import ConfigurationSeen, NodeAddress, PublicAddress
 from ctdbpy.core.procedures import Pending, Promise
 from ctdbpy.core.state import HEARD, State
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest
+from ctdbpy.wire.extensions import TrialStep
+from ctdbpy.wire.structures import ConfigurationAction, ConfigurationReport, ConfigurationRequest
 
 
 class Configuration:
@@ -28,7 +29,12 @@ class Configuration:
         self._state.trouble("configuration", "; ".join(self._state.config.mistakes))
 
     def look(
-        self, wanted: ConfigurationRequest, addresses: tuple[PublicAddress, ...], *, is_trusted: bool
+        self,
+        wanted: ConfigurationRequest,
+        addresses: tuple[PublicAddress, ...],
+        *,
+        is_trusted: bool,
+        step: TrialStep | None = None,
     ) -> Promise[ConfigurationSeen]:
         """Have the configuration looked at (`effects.LookAtConfiguration`).
 
@@ -66,14 +72,20 @@ class Configuration:
                 wanted.replaces,
                 is_trusted,
                 state.agreement.rule.quorum,
+                step,
             )
         )
         return promise
 
+    async def step_files(self, step: TrialStep) -> tuple[str, bool]:
+        """Take a step of a trial with the files. Returns an error or "", and whether a file was put back."""
+        seen = await self.look(ConfigurationRequest(ConfigurationAction.READ), (), is_trusted=True, step=step)
+        return ConfigurationReport.unpack(seen.report).problems.strip(), seen.names is not None
+
     def seen(self, seen: ConfigurationSeen) -> None:
         """The pump has answered."""
         if seen.names is not None:
-            self._state.trouble("configuration", "")
+            self._state.trouble("configuration", "; ".join(seen.mistakes))
             names = dict(seen.names)
             for node in self._state.nodes:
                 node.name = names.get(node.pnn, "")

@@ -290,7 +290,7 @@ def test_a_file_is_copied_to_every_node_and_used(make: Cluster, config: Config, 
     dry = config(first, "apply", "--dry-run", str(wanted))
     assert dry.returncode == 0
     plan = config(first, "apply", "--dry-run", str(wanted), as_json=True)
-    assert json.loads(plan.stdout) == {"changes": dry.stdout.splitlines()}
+    assert json.loads(plan.stdout) == {"changes": dry.stdout.splitlines(), "warnings": []}
     own = ("location", " configuration: ")
     told = [line for line in dry.stdout.splitlines() if not any(word in line for word in own)]
     assert sorted(told) == [

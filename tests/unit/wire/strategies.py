@@ -158,6 +158,7 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
     structures.PushRecord: build(structures.PushRecord, u32, u32, record_header, key, data),
     structures.ConfigurationReport: build(structures.ConfigurationReport, u64, text, text, text, text, text),
     structures.ConfigurationRequest: build(structures.ConfigurationRequest, u32, text),
+    structures.TrialRequest: build(structures.TrialRequest, u32, u32, u32),
     structures.EventStatus: build(structures.EventStatus, i32, tuples_of(_script_status)),
     structures.Reason: reason,
     structures.EventsWanted: build(structures.EventsWanted, u64, u32),

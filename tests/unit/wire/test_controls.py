@@ -92,6 +92,7 @@ def test_our_own_numbers_are_far_from_upstreams() -> None:
         "GET_CONNECTIONS": 0x43540004,
         "GET_LEADER": 0x43540005,
         "CONFIGURE": 0x43540006,
+        "TRY_CONFIGURATION": 0x43540012,
         "CONFIRM_FENCED": 0x43540007,
         "GET_PROFILES": 0x43540008,
         "AGREE": 0x43540009,
