@@ -24,6 +24,7 @@ from ctdbpy.core.inputs import PublicAddress
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.agreeing import Agreeing
 from ctdbpy.core.leader.cluster_lock import ClusterLock
+from ctdbpy.core.leader.continuity import Continuity
 from ctdbpy.core.leader.election import Election
 from ctdbpy.core.leader.fitness import Fitness
 from ctdbpy.core.leader.leader_loop import LeaderLoop
@@ -156,6 +157,7 @@ class Components:
             on_check_latency=self.statistics_collector.note_reclock_check,
         )
         self.lock_consistency: LockConsistency = LockConsistency(state, self.cluster_lock, self.flags)
+        self.continuity = Continuity(state, self.cluster_lock)
         self.election = Election(state, self.cluster_lock, self.profiles.settle)
         self.watchdogs = Watchdogs(state, self.routing)
         self.third_nodes = ThirdNodes(state, self.routing)
@@ -190,6 +192,7 @@ class Components:
             self.remote_nodes,
             self.histories,
             self.stale_copies,
+            self.continuity,
         )
         self.reachability = Reachability(state, self.bans)
         self.leader_loop = LeaderLoop(

@@ -85,6 +85,8 @@ class Host(Protocol):
 
     def take_lock(self, effect: effects.TakeLock) -> None: ...
 
+    def write_lock_value(self, effect: effects.WriteLockValue) -> None: ...
+
     def drop_lock(self, attempt: int) -> None: ...
 
     def fence(self, effect: effects.Fence) -> None: ...
@@ -167,6 +169,8 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             host.update_guard(effect)
         case effects.TakeLock():
             host.take_lock(effect)
+        case effects.WriteLockValue():
+            host.write_lock_value(effect)
         case effects.DropLock(attempt):
             host.drop_lock(attempt)
         case effects.Fence():
@@ -186,6 +190,8 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
         case effects.HoldAnswers() | effects.PartFromClients() | effects.SendTickles():
             host.change_addresses(effect)
         case effects.AnnounceAddress() | effects.StopAnnouncing():
+            host.change_addresses(effect)
+        case effects.SilenceAddresses() | effects.ResumeAddresses() | effects.PausePrograms():
             host.change_addresses(effect)
         case effects.NotifyServiceManager(text, ready):
             host.tell_service_manager(text, ready=ready)

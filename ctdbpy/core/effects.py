@@ -372,7 +372,7 @@ class UpdateGuard:
     needed: How many other nodes have to confirm that they hear this one.
     leader: The node that has to be among them. NOBODY if none has to: this node leads, or needs no lease.
     linked: Nodes to which the guard confirms that it hears them. It tells all others that they are left out.
-    still: Every database of this node is frozen, and it has no public address.
+    still: Every database of this node is frozen, and it answers for no public address.
     keeps: Public addresses need `needed` confirmations, but not the leader's.
     far: Nodes of other sites: pnn, milliseconds of extra time, whether the node gets leases from this one.
         Their confirmations do not count for `needed`.
@@ -397,6 +397,14 @@ class TakeLock:
 
     attempt: int
     only_look: bool = False
+
+
+@immutable
+class WriteLockValue:
+    """Store a generation in the held lock, for its later holders. `inputs.LockValueWritten` answers."""
+
+    attempt: int
+    generation: int
 
 
 @immutable
@@ -543,6 +551,25 @@ class StopAnnouncing:
 
 
 @immutable
+class SilenceAddresses:
+    """Keep all public addresses and their sockets, but let no packet pass. `inputs.AddressDone` answers."""
+
+    deed_id: int
+
+
+@immutable
+class ResumeAddresses:
+    """Let silent addresses answer again, for as long as the lease on them lasts."""
+
+
+@immutable
+class PausePrograms:
+    """Keep exactly these processes from running. They continue when the daemon ends."""
+
+    pids: tuple[int, ...]
+
+
+@immutable
 class SendTickles:
     """Send a tickle to clients (`src`) of public addresses (`dst`), so that they notice the new node."""
 
@@ -573,6 +600,9 @@ AddressEffect = (
     | PartFromClients
     | AnnounceAddress
     | StopAnnouncing
+    | SilenceAddresses
+    | ResumeAddresses
+    | PausePrograms
     | SendTickles
 )
 
@@ -609,6 +639,7 @@ Effect = (
     | SendKeepalive
     | UpdateGuard
     | TakeLock
+    | WriteLockValue
     | DropLock
     | Fence
     | StopFence

@@ -26,6 +26,8 @@ class Lease:
     suspensions: int = 0
     #: Why others may have taken over this node's addresses, "" if they have not. A recovery clears it.
     presumed_dead: str = ""
+    #: Why the sessions of a silent node cannot go on, "" if they may. A recovery clears it.
+    left_out: str = ""
     #: When this host was last found to have been paused for longer than a lease lasts.
     last_pause_s: float = 0.0
 

@@ -447,12 +447,23 @@ class LockAnswered:
     """An attempt to take the cluster lock (`effects.TakeLock`) has ended. `text` is for the log.
 
     disk: The file system of the lock file, if no other host can see that file system.
+    value: Of a lock that is held now: what `effects.WriteLockValue` has last stored on any node, or
+        INVALID_GENERATION. None if this lock cannot keep a value.
     """
 
     attempt: int
     outcome: LockOutcome
     text: str = ""
     disk: str = ""
+    value: int | None = None
+
+
+@immutable
+class LockValueWritten:
+    """`effects.WriteLockValue` has ended. If it failed, `error` says why."""
+
+    attempt: int
+    error: str = ""
 
 
 @immutable
@@ -577,6 +588,16 @@ class AddressDone:
 
 
 @immutable
+class AddressesSilenced:
+    """The host has silenced all public addresses by itself, until `effects.ResumeAddresses`.
+
+    dropped: Why it has removed them and ended their connections, "" if it has not.
+    """
+
+    dropped: str = ""
+
+
+@immutable
 class ConnectionsEnded:
     """These connections ended when their address left this host. Their clients do not know it yet.
 
@@ -668,12 +689,14 @@ Input = (
     | LockAnswered
     | LockLost
     | LockStalled
+    | LockValueWritten
     | Fenced
     | FenceChecked
     | DiskChanged
     | DiskSeen
     | EventEnded
     | AddressDone
+    | AddressesSilenced
     | ConnectionsEnded
     | HostSeen
     | RivalSeen

@@ -43,6 +43,7 @@ def listen(components: Components) -> None:
         SRVID_RECOVERY_WANTED, lambda pnn, _words: components.leader_loop.wanted_elsewhere(pnn)
     )
     members.listen(components.state)
+    components.continuity.begin()
     for srvid, (codec, act) in _TABLE.items():
         components.state.listen(srvid, _decoding(components, srvid, codec, act))
 

@@ -24,6 +24,7 @@ from ctdbpy.core.effects import (
 )
 from ctdbpy.core.inputs import (
     AddressDone,
+    AddressesSilenced,
     AgreementKept,
     ClientBehind,
     ClientConnected,
@@ -58,6 +59,7 @@ from ctdbpy.core.inputs import (
     LockAnswered,
     LockLost,
     LockStalled,
+    LockValueWritten,
     MessageArrived,
     MtuFaultSeen,
     NodeControlArrived,
@@ -244,6 +246,8 @@ class Node:
                 components.cluster_lock.lost(happened)
             case LockStalled():
                 components.cluster_lock.stalled(happened)
+            case LockValueWritten():
+                components.cluster_lock.value_written(happened)
             case Fenced():
                 components.fencing.done(happened)
             case FenceChecked():
@@ -297,6 +301,9 @@ class Node:
                 components.events.ended(happened)
             case AddressDone():
                 components.addresses.operations.done(happened)
+            case AddressesSilenced(dropped):
+                components.serve_lease.addresses_silenced(dropped)
+                components.addresses.silence.begin(self.state.lease.presumed_dead)
             case ConnectionsEnded(connections):
                 components.connections.orphaned(connections)
             case HostSeen():

@@ -214,6 +214,11 @@ class Database:
     def is_frozen(self) -> bool:
         return self.freeze is Freeze.FROZEN
 
+    @property
+    def is_closed(self) -> bool:
+        """True if no local program can lock a record of this database any more."""
+        return self.is_frozen or (self.holders is not None and self.holders.is_exclusive)
+
 
 class State:
     """The facts. `effects` collects what the current step returns, in order."""
@@ -281,7 +286,7 @@ class State:
         self.keys: tuple[str, ...] = ()
         #: Counter: increased when a node's profile has changed or was dropped.
         self.profile_changes = 0
-        #: Public addresses are on this host, or are being removed from it.
+        #: This host answers for public addresses, or may do so until a change of them is done.
         self.holds_addresses = False
         #: Wall clock time is a step's `now_s` plus this (`inputs.ClockSet`).
         self.wall_offset_s = config.wall_offset_s

@@ -17,6 +17,7 @@ from typing import Final, Protocol
 from ctdbpy.core import effects
 from ctdbpy.core.inputs import (
     AddressDone,
+    AddressesSilenced,
     ConnectionsEnded,
     HostAddress,
     HostSeen,
@@ -34,8 +35,14 @@ log = logging.getLogger("ctdbpy.daemon")
 DEED_LIMIT_S: Final = 10.0
 
 #: Effects that are answered by an `AddressDone`.
-_Deed = effects.PutAddress | effects.RemoveAddress | effects.HoldAnswers | effects.PartFromClients
-Effect = _Deed | effects.AnnounceAddress | effects.StopAnnouncing | effects.SendTickles
+_Deed = (
+    effects.PutAddress
+    | effects.RemoveAddress
+    | effects.HoldAnswers
+    | effects.PartFromClients
+    | effects.SilenceAddresses
+)
+Effect = effects.AddressEffect
 
 
 class Addresses(Protocol):
@@ -81,6 +88,9 @@ class AddressHelper:
         self._lease = "lease -"
         #: Addresses that the helper has put and not removed, with their interfaces.
         self._held: dict[str, str] = {}
+        self._is_silent = False
+        #: Processes that are to be paused, and those that the last helper had paused when it ended.
+        self._paused = self._left_paused = effects.PausePrograms(())
         #: Operations without an answer yet, oldest first, each with the time at which it counts as failed.
         self._deeds: dict[int, tuple[_Deed, float]] = {}
         self._overdue: asyncio.TimerHandle | None = None
@@ -104,6 +114,11 @@ class AddressHelper:
             self._send("priority")
         for address, interface in self._held.items():
             self._send(f"hold {address} {interface}")
+        if self._is_silent:
+            self._send(_line_of(effects.SilenceAddresses(0)))
+        if self._left_paused.pids or self._paused.pids:
+            self._send(_line_of(self._left_paused))
+            self._send(_line_of(self._paused))
         for deed, _limit_s in self._deeds.values():
             self._send(_line_of(deed))
 
@@ -124,6 +139,10 @@ class AddressHelper:
 
     def carry_out(self, effect: Effect) -> None:
         """Send the effect to the helper."""
+        if isinstance(effect, effects.SilenceAddresses | effects.ResumeAddresses):
+            self._is_silent = isinstance(effect, effects.SilenceAddresses)
+        elif isinstance(effect, effects.PausePrograms):
+            self._paused = effect
         if isinstance(effect, _Deed):
             self._deeds[effect.deed_id] = (effect, self._loop.time() + DEED_LIMIT_S)
             self._watch_deeds()
@@ -165,6 +184,8 @@ class AddressHelper:
                 self._done(int(number), error)
             case "ended":
                 self._on_input(ConnectionsEnded(parse_ended(rest)))
+            case "silenced":
+                self._on_input(AddressesSilenced(rest))
             case "seen":
                 self._on_input(parse_seen(rest))
             case "rival":
@@ -180,6 +201,7 @@ class AddressHelper:
     def _ended(self, reason: str) -> None:
         """Start the helper again, the first time at once: without it, nothing removes the addresses."""
         self._close()
+        self._left_paused = self._paused
         wait_s = self._restarts.ended()
         log.error("the address helper has ended (%s); restarting it in %g s", reason, wait_s)
 
@@ -230,6 +252,8 @@ class PretendedAddresses:
                     del self._standing[address]
             case effects.HoldAnswers(deed_id) | effects.PartFromClients(deed_id):
                 pass
+            case effects.SilenceAddresses(deed_id):
+                pass
             case _:
                 return
         self._loop.call_soon(self._on_input, AddressDone(deed_id))
@@ -278,6 +302,12 @@ def _line_of(effect: Effect) -> str:
             return " ".join(("announce", address, interface, *_ends(connections)))
         case effects.StopAnnouncing(address):
             return f"hush {address}"
+        case effects.SilenceAddresses(deed_id):
+            return f"silence {deed_id}"
+        case effects.ResumeAddresses():
+            return "resume"
+        case effects.PausePrograms(pids):
+            return " ".join(("pause", *map(str, pids)))
         case effects.SendTickles(connections):
             return " ".join(("tickle", *_ends(connections)))
 

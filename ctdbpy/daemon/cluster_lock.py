@@ -20,12 +20,12 @@ from functools import partial
 from typing import Any, Final
 
 from ctdbpy.config.locks import own_disk
-from ctdbpy.core.effects import TakeLock
-from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled
+from ctdbpy.core.effects import TakeLock, WriteLockValue
+from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
 from ctdbpy.daemon.helper_process import HelperProcess
 from ctdbpy.errors import HostError
 from ctdbpy.host.children import Child, Children, split_command
-from ctdbpy.host.lock_helper import LINE_BYTES_MAX
+from ctdbpy.host.lock_helper import HELD, LINE_BYTES_MAX
 
 #: No cluster file system takes the locks of a node away that has not answered for less than this.
 SLOW_S: Final = 10.0
@@ -188,6 +188,11 @@ class ClusterLocks:
         if isinstance(helper, _FileHelper):
             self._spawn(f"attempt {wanted.attempt} at the lock", self._order(helper, wanted))
 
+    def write_value(self, wanted: WriteLockValue) -> None:
+        """Have the holder store a generation. `LockValueWritten` follows, unless the lock is lost first."""
+        if isinstance(helper := self._working.get(wanted.attempt), _FileHelper):
+            helper.process.send(f"write {wanted.generation}\n".encode())
+
     def drop(self, attempt: int) -> None:
         """Release the lock, or end an attempt. No further input reports on this attempt."""
         if self._waiting is not None and self._waiting.attempt == attempt:
@@ -277,8 +282,12 @@ class ClusterLocks:
             if word == "lost":
                 self._ended(helper, text)
                 return
-            if word in _OUTCOMES:
+            if word == HELD:
+                self._answered(helper, LockOutcome.HELD, "", value=int(text) if text else None)
+            elif word in _OUTCOMES:
                 self._answered(helper, _OUTCOMES[word], text)
+            elif helper.wanted is not None and word == "written":
+                self._step(LockValueWritten(helper.wanted.attempt, text))
             elif helper.wanted is not None:
                 self._step(LockStalled(helper.wanted.attempt, is_stalled=word == "stalled"))
 
@@ -329,7 +338,7 @@ class ClusterLocks:
             if helper.lines <= LINES_MAX:
                 self._log(f"cluster lock: {helper.last_line}")
 
-    def _answered(self, helper: _Helper, outcome: LockOutcome, text: str) -> None:
+    def _answered(self, helper: _Helper, outcome: LockOutcome, text: str, value: int | None = None) -> None:
         wanted = helper.wanted
         if wanted is None:
             return
@@ -341,7 +350,7 @@ class ClusterLocks:
         else:
             del self._working[wanted.attempt]
             self._put_back(helper)
-        self._step(LockAnswered(wanted.attempt, outcome, text, helper.disk))
+        self._step(LockAnswered(wanted.attempt, outcome, text, helper.disk, value))
 
     def _put_back(self, helper: _Helper) -> None:
         """The attempt is over. Keep a file helper as the spare one; end any other process."""

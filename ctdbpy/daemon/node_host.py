@@ -144,6 +144,10 @@ class NodeHost:
         """Try for the cluster lock."""
         self.cluster_locks.take(effect)
 
+    def write_lock_value(self, effect: effects.WriteLockValue) -> None:
+        """Store a generation in the lock file."""
+        self.cluster_locks.write_value(effect)
+
     def drop_lock(self, attempt: int) -> None:
         """Release the cluster lock, or stop trying for it."""
         self.cluster_locks.drop(attempt)

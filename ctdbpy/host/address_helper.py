@@ -4,9 +4,9 @@
 Started as `python -m ctdbpy.host.address_helper FD`; FD is one end of a stream socket pair. A request to the
 kernel may have to wait while other programs change the network, and the daemon's loop must not wait for that.
 
-This process removes all addresses that it has put as soon as the socket closes, and also when the daemon's
-lease ends, which a paused daemon cannot notice. If this process is paused too, the kernel stops using the
-addresses (`host.dead_man`).
+This process removes all addresses that it has put as soon as the socket closes. It silences them when the
+daemon's lease ends, which a paused daemon cannot notice, and only the daemon lets them answer again. If this
+process is paused too, the kernel silences them (`host.dead_man`).
 
 Lines from the daemon                                   answers
 put ID ADDRESS PREFIX INTERFACE                         `done ID`, or `done ID TEXT` with the error
@@ -18,6 +18,9 @@ announce ADDRESS INTERFACE [SERVER PORT CLIENT PORT]…   none
 hush ADDRESS                                            none: announce the address no more
 tickle [SERVER PORT CLIENT PORT]…                       none
 kill ADDRESS                                            none: end the connections of the address
+silence ID                                              `done ID`: no packet passes for any address
+resume                                                  none: end the silence
+pause [PID]…                                            none: keep exactly these processes from running
 lease GRACE_US|-                                        none: hold addresses only under a lease; `-`: without
                                                         one. The first such line has two descriptors: of the
                                                         memory to which the guard writes the lease, and of the
@@ -29,6 +32,8 @@ seen NAME=UP… ADDRESS/PREFIX/NAME…   interfaces and addresses, at the start 
 ended [SERVER PORT CLIENT PORT]…     connections that ended with their address, before `done` for the address
 rival ADDRESS HARDWARE_ADDRESS       another machine answers for an address that is held here
 rival ADDRESS                        it does so no more
+silenced                             the lease has ended, and all addresses are silent
+silenced TEXT                        the silent addresses are removed, for this reason
 said TEXT                            for the log
 """
 
@@ -52,6 +57,7 @@ from ctdbpy.host.dead_man import DeadMan
 from ctdbpy.host.partings import Partings
 from ctdbpy.host.realtime import lock_memory, raise_priority
 from ctdbpy.host.rivals import Rivals
+from ctdbpy.host.silence import PausedPrograms, TakeoverListener
 
 READ_BYTES: Final = 1 << 18
 #: Changes come in bursts, so they are reported this long after the first one.
@@ -114,6 +120,10 @@ class Helper:
         self._dead_man = DeadMan(self._log)
         self._rivals = _watch_rivals()
         self._partings = Partings()
+        self._paused = PausedPrograms()
+        #: Set exactly while the addresses are silent.
+        self._listener: TakeoverListener | None = None
+        self._poll = select.poll()
         self._shortened = -1
         #: The addresses that were put here, with their interfaces.
         self._held: dict[bytes, str] = {}
@@ -122,7 +132,7 @@ class Helper:
 
     def serve(self) -> None:
         """Work until the socket closes, then remove all addresses."""
-        poll = select.poll()
+        poll = self._poll
         poll.register(self._host, select.POLLIN)
         if self._rivals is not None:
             poll.register(self._rivals, select.POLLIN)
@@ -151,9 +161,10 @@ class Helper:
                 self._look_for_rivals(now_s, ready)
                 if self._tell_s is not None and self._tell_s <= now_s:
                     self._tell()
-                self._dead_man.watch(self._held, self._lease.left_s)
+                self._filter_packets()
         finally:
             self._drop_all()
+            self._paused.set(())
             self._dead_man.close()
             self._wake_the_last()
 
@@ -175,33 +186,75 @@ class Helper:
             rivals_s,
         )
         waits = [due - now_s for due in moments if due is not None]
-        if self._held and (left_s := self._lease.left_s) is not None:
+        if self._held and self._listener is None and (left_s := self._lease.left_s) is not None:
             waits.append(left_s)
         # Rounded up, because otherwise the loop would spin during the last millisecond.
         return max(0.0, min(waits)) * 1000 + 1 if waits else None
 
     def _look_at_lease(self) -> None:
         left_s = self._lease.left_s
-        if self._held and left_s is not None and left_s <= 0:
-            count = len(self._held)
-            self._drop_all()
-            self._log(f"the lease is over: removed {count} public addresses from this host")
+        if self._held and self._listener is None and left_s is not None and left_s <= 0:
+            self._send("silenced")
+            self._silence()
+
+    def _silence(self) -> None:
+        if self._listener is None:
+            self._listener = TakeoverListener()
+            for each in self._listener.sockets:
+                self._poll.register(each, select.POLLIN)
+        for address in self._held:
+            self._announcer.stop(address)
+        self._filter_packets()
+
+    def _resume(self) -> None:
+        if self._listener is not None:
+            for each in self._listener.sockets:
+                self._poll.unregister(each)
+            self._listener.close()
+            self._listener = None
+        # The lease may have ended again while the daemon's line was under way.
+        self._look_at_lease()
+        self._filter_packets()
+
+    def _filter_packets(self) -> None:
+        """Renew the packet filter. Remove silent addresses if it fails, or if another host has one."""
+        if self._listener is None:
+            self._dead_man.watch(self._held, self._lease.left_s)
+            return
+        self._dead_man.watch(self._held, 0.0)
+        if (taken := self._listener.announced(self._held, self._own_cards())) is not None:
+            reason = f"another host has taken over {text_of(taken)}"
+        elif self._held and not self._dead_man.is_silent:
+            reason = "they cannot be kept silent without nftables"
+        else:
+            return
+        self._send(f"silenced {reason}")
+        self._drop_all()
+        self._dead_man.watch(self._held, 0.0)
+
+    def _own_cards(self) -> set[bytes]:
+        try:
+            return {link.hardware_address for link in self._host.look().links.values()}
+        except HostError:
+            return set()
 
     def _look_for_rivals(self, now_s: float, ready: list[int]) -> None:
         """Report other machines that answer for an address held here, and those that do so no more."""
         if self._rivals is None:
             return
-        if self._rivals.fileno() not in ready and not self._rivals.has_work(now_s, self._held):
+        # Another machine may well have an address that is silent here.
+        held = self._held if self._listener is None else {}
+        if self._rivals.fileno() not in ready and not self._rivals.has_work(now_s, held):
             return
-        for address, hardware_address in self._rivals.read(now_s, self._held):
+        for address, hardware_address in self._rivals.read(now_s, held):
             self._send(f"rival {text_of(address)} {hardware_address}")
-        for address in self._rivals.due(now_s, self._held):
+        for address in self._rivals.due(now_s, held):
             try:
                 link = self._host.link(self._held[address])
             except HostError:
                 continue  # The interface is gone, and the address with it.
             self._announcer.ask_for(address, link)
-        for address in self._rivals.gone(now_s, self._held):
+        for address in self._rivals.gone(now_s, held):
             self._send(f"rival {text_of(address)}")
 
     def _drop_all(self) -> None:
@@ -267,6 +320,13 @@ class Helper:
                 self._log(self._announcer.tickle(_ends(ends)))
             case "kill", [address]:
                 self._end_connections(bytes_of(address))
+            case "silence", [deed]:
+                self._silence()
+                self._send(f"done {deed}")
+            case "resume", []:
+                self._resume()
+            case "pause", pids:
+                self._paused.set(map(int, pids))
             case "lease", [grace_us]:
                 self._lease.want(None if grace_us == "-" else int(grace_us))
             case "priority", []:
@@ -344,6 +404,9 @@ class Helper:
         removed.clear()
 
     def _announce(self, address: bytes, interface: str, connections: tuple[Ends, ...]) -> None:
+        if self._listener is not None:
+            # Announcements pass no packet filter.
+            return
         try:
             link = self._host.link(interface)
         except HostError as error:

@@ -27,6 +27,8 @@ from ctdbpy.host.nftables import Nftables, TimedSet
 _RENEW_PART: Final = 1 / 3
 #: Two clocks are read one after the other, so a smaller change does not mean that the lease was shortened.
 _SHORTER_S: Final = 0.01
+#: While addresses are silent, check this often that no other program has removed the rules.
+_CHECK_S: Final = 0.1
 #: After a failure, do without the switch for the longer time. If rules could not be removed, try again after
 #: the shorter one, because they silence the addresses of a healthy host.
 _AGAIN_S: Final = 60.0
@@ -71,6 +73,7 @@ _ALIVE: Final = (
     TimedSet("arp", "ctdbpy", "alive", (b"\x08\x06",)),
     TimedSet("inet", "ctdbpy", "alive", (b"\x08\x00", b"\x86\xdd")),
 )
+_SILENCE: Final = "".join(f"flush set {each.family} {each.table} {each.name}\n" for each in _ALIVE)
 #: The sets for addresses of this many bytes.
 _SETS: Final = {4: ("arp ctdbpy held4", "inet ctdbpy held4"), 16: ("inet ctdbpy held6",)}
 
@@ -86,10 +89,16 @@ class DeadMan:
         self._has_rules = False
         self._again_s = 0.0
         self._watched: frozenset[bytes] = frozenset()
+        #: When the elements expire; 0 if there are none.
         self._until_s = 0.0
         self._trouble = ""
         #: When to renew, by the monotonic clock; None if nothing expires.
         self.deadline_s: float | None = None
+
+    @property
+    def is_silent(self) -> bool:
+        """True if the rules let no packet of the watched addresses pass."""
+        return bool(self._watched) and not self._until_s
 
     def close(self) -> bool:
         """Remove the rules. Returns whether none are left."""
@@ -110,7 +119,7 @@ class DeadMan:
         self._watched, self.deadline_s = frozenset(), None
 
     def watch(self, held: Collection[bytes], left_s: float | None) -> None:
-        """Let the kernel use these addresses for `left_s` more seconds, or without a limit if it is None."""
+        """Let the kernel use these addresses for `left_s` more seconds, which may be 0. None: no limit."""
         if held and left_s is None and not self._is_clear:
             self._clear()
         now_s = time.monotonic()
@@ -121,13 +130,14 @@ class DeadMan:
             return
         wanted = frozenset(held) if left_s is not None else frozenset()
         time_s = left_s if wanted and left_s is not None and left_s > 0 else None
-        # Also renew if the lease became shorter.
-        is_due = time_s is not None and (
-            self.deadline_s is None or now_s >= self.deadline_s or now_s + time_s < self._until_s
+        # Also renew if the lease became shorter, and at the start and the end of a silence.
+        is_due = bool(wanted) and (
+            self.deadline_s is None
+            or now_s >= self.deadline_s
+            or self.is_silent is not (time_s is None)
+            or (time_s is not None and now_s + time_s < self._until_s)
         )
         if self._nft is not None and wanted == self._watched and not is_due:
-            if time_s is None:
-                self.deadline_s = None
             return
         try:
             try:
@@ -148,8 +158,9 @@ class DeadMan:
                 )
         else:
             self._trouble = ""
-            self.deadline_s = now_s + time_s * _RENEW_PART if time_s is not None else None
-            self._until_s = now_s + (time_s or 0) - _SHORTER_S
+            again_s = _CHECK_S if time_s is None else time_s * _RENEW_PART
+            self.deadline_s = now_s + again_s if wanted else None
+            self._until_s = 0.0 if time_s is None else now_s + time_s - _SHORTER_S
 
     def _change(self, wanted: frozenset[bytes], time_s: float | None) -> None:
         if self._nft is None:
@@ -161,6 +172,8 @@ class DeadMan:
             # Before addresses are added, or the rules would drop their packets for a moment.
             self._nft.refill(_ALIVE, max(1, int(time_s * 1000)))
         commands = _elements("add", wanted - self._watched) + _elements("delete", self._watched - wanted)
+        if wanted and time_s is None:
+            commands += _SILENCE
         if commands:
             self._nft.run(commands)
         self._watched = wanted

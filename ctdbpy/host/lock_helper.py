@@ -6,9 +6,13 @@ The lock is an fcntl lock on the file's first byte, like that of upstream's help
 other.
 
 Lines from the daemon                       answers
-take SLOW HANG STALL PATH                   `0` the lock is held, `1` another process has it, `3 TEXT` error
+take SLOW HANG STALL PATH                   `0 [VALUE]` held, `1` another process has it, `3 TEXT` error
 look PATH                                   the same without taking it: `0` means that the lock is free
 ping                                        none; must keep coming while the lock is held
+write VALUE                                 `written`, or `written TEXT` with the error
+
+A holder can leave a number for the next holders, as in the value block of a DLM lock. It is the file's
+content, and 1 in an empty file. A file with any other content has no value, and is never written to.
 
 While this process holds the lock, a second one uses the file once a second. If that has not worked for
 SLOW seconds, this process sends `stalled`, and `answers` when it works again. This process releases the lock,
@@ -25,6 +29,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import re
 import select
 import signal
 import socket
@@ -49,6 +54,11 @@ FAILED: Final = "3"
 
 #: struct flock: type, whence, start, length, pid.
 _FLOCK: Final = "hhqqi"
+#: The file's content. Its length never changes, so one write replaces it.
+_VALUE: Final = b"ctdbpy generation %010d\n"
+_VALUE_PATTERN: Final = re.compile(rb"ctdbpy generation (\d{10})\n")
+#: The value of an empty file: CTDB's invalid generation.
+_NO_GENERATION: Final = 1
 
 
 class Failure(Exception):
@@ -93,6 +103,27 @@ def is_free(path: str) -> bool:
     return bool(found[0] == fcntl.F_UNLCK)
 
 
+def read_value(fd: int) -> int | None:
+    """The number that the last holder has left; None if the file cannot be read, or has other content."""
+    try:
+        content = os.pread(fd, LINE_BYTES_MAX, 0)
+    except OSError:
+        return None
+    if found := _VALUE_PATTERN.fullmatch(content):
+        return int(found[1])
+    return None if content else _NO_GENERATION
+
+
+def write_value(fd: int, value: int) -> str:
+    """Leave a number for later holders. Returns why that has failed, or ""."""
+    try:
+        os.pwrite(fd, _VALUE % value, 0)
+        os.fdatasync(fd)
+    except OSError as error:
+        return f"cannot write to it: {error.strerror}"
+    return ""
+
+
 def check(path: str, identity: tuple[int, int]) -> None:
     """Use the file in a way that works only if its file system works. Raises Failure.
 
@@ -127,7 +158,8 @@ def serve(connection: socket.socket) -> None:
                     fd = take(path)
                     answer = CONTENDED
                     if fd is not None:
-                        _send(connection, HELD)
+                        value = read_value(fd)
+                        _send(connection, HELD if value is None else f"{HELD} {value}")
                         hold(connection, path, fd, tuple(map(float, limits)))
                         return
                 case _:
@@ -140,7 +172,7 @@ def serve(connection: socket.socket) -> None:
 
 def hold(connection: socket.socket, path: str, fd: int, limits: tuple[float, ...]) -> None:
     """Hold the lock until the socket closes, or until something is wrong, and report that."""
-    checker, words = _start_checker(path, _identity(fd), connection)
+    checker, words = _start_checker(path, fd, connection)
     try:
         reason = _watch(connection, words, path, limits)
     finally:
@@ -151,9 +183,10 @@ def hold(connection: socket.socket, path: str, fd: int, limits: tuple[float, ...
         _send(connection, f"lost {reason}")
 
 
-def _watch(connection: socket.socket, words: int, path: str, limits: tuple[float, ...]) -> str:
+def _watch(connection: socket.socket, checker: socket.socket, path: str, limits: tuple[float, ...]) -> str:
     """Return why the lock must be released; "" if the daemon does not want it any more."""
     slow_s, hang_s, stall_s = limits
+    words, received = checker.fileno(), b""
     poll = select.poll()
     poll.register(connection, select.POLLIN)
     poll.register(words, select.POLLIN)
@@ -168,14 +201,20 @@ def _watch(connection: socket.socket, words: int, path: str, limits: tuple[float
         before_s = now_s
         for number in ready:
             silent_s[number] = 0.0
-        if connection.fileno() in ready and not connection.recv(LINE_BYTES_MAX):
-            return ""
+        if connection.fileno() in ready:
+            if not (data := connection.recv(LINE_BYTES_MAX)):
+                return ""
+            *lines, received = (received + data).split(b"\n")
+            for line in lines:
+                if line.startswith(b"write "):
+                    # The checker writes, because this process must never wait for the file system.
+                    checker.send(line.removeprefix(b"write "))
         if words in ready:
-            text = os.read(words, LINE_BYTES_MAX).decode(errors="replace")
-            if not text:
-                return f"the process that checks '{path}' has ended"
-            if complaint := text.lstrip("."):
-                return complaint
+            text = checker.recv(LINE_BYTES_MAX).decode(errors="replace")
+            if text.startswith("written"):
+                _send(connection, text)
+            elif text != ".":
+                return text or f"the process that checks '{path}' has ended"
         if silent_s[words] > hang_s + CHECK_INTERVAL_S:
             return f"the file system of '{path}' has not answered for {hang_s:g} s"
         if is_stalled is not (silent_s[words] > slow_s + CHECK_INTERVAL_S):
@@ -185,35 +224,37 @@ def _watch(connection: socket.socket, words: int, path: str, limits: tuple[float
             return f"the daemon has been stalled for {stall_s:g} s"
 
 
-def _start_checker(path: str, identity: tuple[int, int], connection: socket.socket) -> tuple[int, int]:
-    """Start a process that writes a dot each second while the file works. Returns its pid and a pipe."""
-    reading, writing = os.pipe()
+def _start_checker(path: str, fd: int, connection: socket.socket) -> tuple[int, socket.socket]:
+    """Start a process that sends a dot each second while the file works. Returns its pid and a socket."""
+    identity = _identity(fd)
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     pid = os.fork()
     if pid:
-        os.close(writing)
-        return pid, reading
+        theirs.close()
+        return pid, ours
     try:
-        os.close(reading)
+        ours.close()
         connection.close()
-        _check_on(path, identity, writing)
+        _check_on(path, fd, identity, theirs)
     finally:
         # Even after an error, this process must not go on with the parent's code.
         os._exit(0)
 
 
-def _check_on(path: str, identity: tuple[int, int], writing: int) -> None:
+def _check_on(path: str, fd: int, identity: tuple[int, int], holder: socket.socket) -> None:
     poll = select.poll()
-    # Without any event asked for, poll still reports when the pipe's reader is gone.
-    poll.register(writing, 0)
+    poll.register(holder, select.POLLIN)
     while True:
         try:
             check(path, identity)
         except Failure as failure:
-            os.write(writing, str(failure).encode(errors="replace"))
+            holder.send(str(failure).encode(errors="replace"))
             return
-        os.write(writing, b".")
+        holder.send(b".")
         if poll.poll(CHECK_INTERVAL_S * 1000):
-            return
+            if not (value := holder.recv(LINE_BYTES_MAX)):
+                return
+            holder.send(f"written {write_value(fd, int(value))}".rstrip().encode(errors="replace"))
 
 
 def _open(path: str, flags: int) -> int:

@@ -570,6 +570,29 @@ class OneHost(Checker):
                     raise self.fail(f"n{node.pnn} has {address} on node {entry.pnn}, but it is on {hosts}")
 
 
+class NoStaleSessions(Checker):
+    """If the others go on without a node, its addresses and sessions are gone before it serves again."""
+
+    def __init__(self, history: History) -> None:
+        super().__init__(history)
+        #: By pnn: addresses that its host has had since the others went on without it.
+        self._stale: dict[int, set[str]] = {}
+
+    def went_on(self, generation: Generation) -> None:
+        for node in self.history.main:
+            if node.pnn not in generation.members | generation.mapped and node.quorum is not Quorum.NONE:
+                self._stale[node.pnn] = set(node.host.carried)
+
+    def addresses_changed(self, node: SimNode) -> None:
+        if stale := self._stale.get(node.pnn):
+            stale.intersection_update(node.host.carried)
+
+    def recovered(self, generation: Generation) -> None:
+        for pnn in generation.members:
+            if stale := self._stale.pop(pnn, set()) & self.history.nodes[pnn].host.carried.keys():
+                raise self.fail(f"n{pnn} was left out, and serves again with its sessions at {sorted(stale)}")
+
+
 def volatile_keys(node: SimNode) -> Iterator[tuple[int, bytes]]:
     """The database and key of every record with data in a node's volatile databases."""
     for database in node.node.state.databases.values():
@@ -604,6 +627,7 @@ def referee(history: History, lock: ClusterLock, network: Network) -> tuple[Chec
         MinorityStands,
         TransactionsLast,
         OneHost,
+        NoStaleSessions,
         TrueGoodbyes,
     )
     return (

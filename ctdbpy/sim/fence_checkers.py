@@ -23,7 +23,7 @@ class FencedFirst(Checker):
 
     A program on a paused host may be about to write to a file. When the host goes on, it would overwrite what
     others have written since. A node does no harm if it has no power, if its daemon has ended, or if its
-    databases are frozen and it has no public address.
+    databases are frozen and its public addresses are silent or gone.
     """
 
     def __init__(self, history: History) -> None:
@@ -132,7 +132,7 @@ class LostByAll(Checker):
 
 def _cannot_write(node: SimNode) -> bool:
     databases = node.node.state.databases
-    return not node.host.carried and all(node.workers.is_locked(db_id) for db_id in databases)
+    return not node.host.in_use and all(node.workers.is_locked(db_id) for db_id in databases)
 
 
 def fence_referee(history: History, lock: ClusterLock, disk: SharedDisk | None) -> tuple[Checker, ...]:

@@ -2,8 +2,8 @@
 """The public addresses of a simulated machine, and its address helper, as in `host.address_helper`.
 
 The kernel keeps addresses while the power is on. The helper removes the addresses that it has put when its
-daemon ends, and when the lease on addresses ends. It pauses with its machine, but goes on while the daemon
-stalls.
+daemon ends, and silences them when the lease on addresses ends. It pauses with its machine, but goes on
+while the daemon stalls. It never hears that another host has taken an address over, which is the worst case.
 """
 
 from __future__ import annotations
@@ -26,7 +26,14 @@ DROP_S: Final = (0.001, 0.01)
 #: The daemon is told of changes on the host after this time.
 SEEN_S: Final = 0.01
 
-_Deed = effects.PutAddress | effects.RemoveAddress | effects.HoldAnswers | effects.PartFromClients
+_Deed = (
+    effects.PutAddress
+    | effects.RemoveAddress
+    | effects.HoldAnswers
+    | effects.PartFromClients
+    | effects.SilenceAddresses
+    | effects.ResumeAddresses
+)
 
 
 class SimHost:
@@ -41,6 +48,8 @@ class SimHost:
         self.carried: dict[str, int] = {}
         #: Those of them that the current helper has put.
         self._held: set[str] = set()
+        #: The addresses that the helper has silenced; None if it is not silent.
+        self._silent: set[str] | None = None
         self._free_s = 0.0
         self._wake_s: float | None = None
         self._is_telling = False
@@ -49,13 +58,18 @@ class SimHost:
     @property
     def answers(self) -> frozenset[str]:
         """The addresses that this machine answers for now."""
-        return frozenset(self.carried) if self._node.has_power and not self._node.is_paused else frozenset()
+        return self.in_use if self._node.has_power and not self._node.is_paused else frozenset()
+
+    @property
+    def in_use(self) -> frozenset[str]:
+        """The addresses on the interface that are not silent."""
+        return frozenset(self.carried.keys() - (self._silent or ()))
 
     # -- the daemon ---------------------------------------------------------------------------------
 
     def begin(self) -> None:
         """A daemon has started, and an address helper with it."""
-        self._held = set()
+        self._held, self._silent = set(), None
         self._wake_s = None
         self._grants_until_s = None
         self._is_telling = False
@@ -98,15 +112,22 @@ class SimHost:
                 else:
                     self.carried[address] = prefix
                     self._held.add(address)
+                    if self._silent is not None:
+                        self._silent.add(address)
             case effects.RemoveAddress(_, address):
                 self.carried.pop(address, None)
                 self._held.discard(address)
             case effects.HoldAnswers() | effects.PartFromClients():
                 pass  # Simulated programs answer at once.
-        done = inputs.AddressDone(deed.deed_id, error)
-        self._node.later(0.0, lambda: self._node.step(done))
-        self._changed()
+            case effects.SilenceAddresses():
+                self._silent = set(self._held)
+            case effects.ResumeAddresses():
+                self._silent = None
+        if not isinstance(deed, effects.ResumeAddresses):
+            done = inputs.AddressDone(deed.deed_id, error)
+            self._node.later(0.0, lambda: self._node.step(done))
         self.look()
+        self._changed()
 
     def refuses(self, address: str) -> bool:
         """True if the kernel fails to put this address: node 1 can never have the first one."""
@@ -141,16 +162,15 @@ class SimHost:
         return None if until_s is None else until_s - self._world.now_s
 
     def look(self) -> None:
-        """Drop all addresses if the lease on them has ended; otherwise check again when it will end."""
-        left_s = self._left_s() if self._held else None
+        """Silence all addresses if the lease on them has ended; otherwise check again when it will end."""
+        left_s = self._left_s() if self._held and self._silent is None else None
         if left_s is None:
             return
         if left_s <= 0:
-            held, self._held = self._held, set()
-            for address in held:
-                self.carried.pop(address, None)
-            self._world.say(f"n{self._node.pnn} drops {len(held)} addresses: its lease on them is over")
-            self._changed()
+            self._silent = set(self._held)
+            self._world.say(f"n{self._node.pnn} silences its addresses: its lease on them is over")
+            self._node.later(0.0, lambda: self._node.step(inputs.AddressesSilenced()))
+            self._node.on_addresses(self._node)
             return
         wake_s = self._world.now_s + left_s
         if self._wake_s is None or not self._world.now_s < self._wake_s <= wake_s:

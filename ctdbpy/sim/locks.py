@@ -18,9 +18,11 @@ from ctdbpy.core.inputs import LockOutcome
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.node import SimNode
 from ctdbpy.sim.world import World
+from ctdbpy.wire.constants import INVALID_GENERATION
 
 #: How long the helper process takes.
 HELPER_S: Final = (0.002, 0.04)
+WRITE_S: Final = 0.002
 OTHER_NAME: Final = "another name"
 #: How long the cluster file system takes to free the lock of a machine without power.
 DEAD_HOLDER_S: Final = (0.1, 1.0)
@@ -53,6 +55,7 @@ class ClusterLock:
         self._holder: _Hold | None = None
         #: The last holder, if it has lost the lock and does not know it yet. A slow node learns it late.
         self._untold: _Hold | None = None
+        self._value = INVALID_GENERATION
         self._hangs = False
         self._refuses = False
         self._is_slow = False
@@ -76,6 +79,20 @@ class ClusterLock:
         hold = _Hold(node, node.life, attempt, only_look)
         seconds = self._world.random.uniform(*(SLOW_S if self._is_slow else HELPER_S))
         node.host_later(seconds, lambda: self._decide(hold))
+
+    def write(self, node: SimNode, attempt: int, generation: int) -> None:
+        """The holder's helper stores a generation for later holders."""
+        hold = _Hold(node, node.life, attempt)
+
+        def store() -> None:
+            if self._hangs or node.pnn in self._cut_off:
+                self._hung.append(store)
+                return
+            if node.pnn not in self._others:
+                self._value = generation
+            self._say(hold, inputs.LockValueWritten(attempt))
+
+        node.host_later(WRITE_S, store)
 
     def drop(self, node: SimNode, attempt: int) -> None:
         """A node releases the lock, or gives up an attempt to take it."""
@@ -220,7 +237,8 @@ class ClusterLock:
             outcome = LockOutcome.HELD
         else:
             outcome = LockOutcome.CONTENDED
-        self._say(hold, inputs.LockAnswered(hold.attempt, outcome, outcome.value, disk))
+        value = self._value if name is None else None
+        self._say(hold, inputs.LockAnswered(hold.attempt, outcome, outcome.value, disk, value))
 
     def _say(self, hold: _Hold, happened: inputs.Input) -> None:
         node = hold.node

@@ -71,6 +71,10 @@ class SimNodeHost:
         """Try for the cluster lock."""
         self._lock.take(self._node, effect.attempt, only_look=effect.only_look)
 
+    def write_lock_value(self, effect: effects.WriteLockValue) -> None:
+        """Store a generation in the cluster lock."""
+        self._lock.write(self._node, effect.attempt, effect.generation)
+
     def drop_lock(self, attempt: int) -> None:
         """Release the cluster lock, or stop trying for it."""
         self._lock.drop(self._node, attempt)
@@ -126,9 +130,11 @@ class SimNodeHost:
                 self._node.host.carry_out(effect)
             case effects.HoldAnswers() | effects.PartFromClients():
                 self._node.host.carry_out(effect)
+            case effects.SilenceAddresses() | effects.ResumeAddresses():
+                self._node.host.carry_out(effect)
             case effects.AnnounceAddress() | effects.StopAnnouncing():
                 pass
-            case effects.SendTickles():
+            case effects.SendTickles() | effects.PausePrograms():
                 pass
 
     def tell_service_manager(self, text: str, *, ready: bool) -> None:

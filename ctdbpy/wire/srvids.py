@@ -32,6 +32,8 @@ SRVID_PROFILES: Final = 0xF4C3 << 48
 SRVID_HEARTBEAT: Final = 0xF4C4 << 48
 #: Our own, from the leader: all nodes of a recovery, if its vnnmap omits some.
 SRVID_MEMBERS: Final = 0xF4C5 << 48
+#: Our own, from the leader: the generation before that of the recovery under way.
+SRVID_PREVIOUS_GENERATION: Final = 0xF4C6 << 48
 #: Our own, between daemons: the ids of the sender's cluster keys.
 SRVID_LINK_KEYS: Final = 0xF4C8 << 48
 #: Our own, between daemons: zeros that fill the first segments of a link; a request to probe a path.

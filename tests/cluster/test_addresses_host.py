@@ -123,6 +123,11 @@ class Holder(Talk):
         assert int(number) == deed
         return "".join(error)
 
+    def hear_until(self, line: str) -> None:
+        """Wait until it sends this line."""
+        while self.hear() != line:
+            pass
+
     def see_until(self, place: HostAddress, *, stands: bool) -> None:
         """Wait until it reports that the address is on the interface, or is not."""
         while (place in self.seen.addresses) != stands:
@@ -436,7 +441,7 @@ def test_a_new_helper_takes_over_the_addresses_of_a_killed_one(stage: Stage) -> 
 
 
 @pytest.mark.long
-def test_addresses_are_removed_when_the_lease_ends(stage: Stage) -> None:
+def test_addresses_are_silent_from_the_end_of_the_lease_until_the_daemon_resumes_them(stage: Stage) -> None:
     """The daemon does nothing meanwhile. The guard has written until when the node may serve."""
     holder = stage.hold("n0")
     page_fd = os.memfd_create("lease")
@@ -445,22 +450,47 @@ def test_addresses_are_removed_when_the_lease_ends(stage: Stage) -> None:
         shortened = os.eventfd(0)
         socket.send_fds(holder.ours, [b"lease 10000000\n"], [page_fd, shortened])
         os.close(page_fd)
-        assert holder.do("put", IPV4, "24", "pub0") == ""
-        holder.see_until(place(IPV4, 24), stands=True)
+        holder.take(IPV4, 24)
+        holder.take(IPV6, 64)
         _hold_until(page, time.clock_gettime(time.CLOCK_BOOTTIME) + 0.4)
-        assert holder.do("put", IPV6, "64", "pub0") == ""
-        holder.see_until(place(IPV4, 24), stands=False)
+        os.eventfd_write(shortened, 1)
+        holder.hear_until("silenced")
         assert (_hold_until_s(page) - time.clock_gettime(time.CLOCK_BOOTTIME)) < 0
-        assert "the lease is over" in holder.do("put", IPV4, "24", "pub0")
-        assert stage.standing("n0") == []
+        assert "the lease is over" in holder.do("put", "10.78.1.1", "24", "pub0")
         _hold_until(page, time.clock_gettime(time.CLOCK_BOOTTIME) + 60)
-        assert holder.do("put", IPV4, "24", "pub0") == ""
-        holder.see_until(place(IPV4, 24), stands=True)
+        # A firewall is reloaded.
+        stage.run("n0", "nft flush ruleset")
+        wait_until(
+            "the rules are back", lambda: IPV6 in stage.run("n0", "nft list ruleset"), timeout_s=LIMIT_S
+        )
+        assert stage.standing("n0") == [f"{IPV4}/24", f"{IPV6}/64"]
+        assert [_answers(stage, each) for each in (IPV4, IPV6)] == [False, False]
+        holder.say("resume", f"announce {IPV4} pub0", f"announce {IPV6} pub0")
+        stage.run("c0", "ip neigh flush dev pub0")
+        assert [_answers(stage, each) for each in (IPV4, IPV6)] == [True, True]
         # A lease of a minute is withdrawn: other nodes may take over at once.
         _hold_until(page, 0.000001)
         os.eventfd_write(shortened, 1)
-        holder.see_until(place(IPV4, 24), stands=False)
+        holder.hear_until("silenced")
+        assert not _answers(stage, IPV4)
         os.close(shortened)
+
+
+@pytest.mark.parametrize(("address", "prefix"), [(IPV4, 24), (IPV6, 64)])
+def test_a_silent_host_drops_an_address_that_another_one_announces(
+    stage: Stage, holder: Holder, address: str, prefix: int
+) -> None:
+    server = stage.serve("n0")
+    # Tickles need a route to the client, also when the public address is gone.
+    stage.run("n0", "ip addr add fd00:78::1/64 dev pub0 nodad")
+    holder.take(address, prefix)
+    client, _port = stage.connect(server, address)
+    assert holder.do("silence") == ""
+    stage.hold("n1").take(address, prefix)
+    holder.hear_until(f"silenced another host has taken over {address}")
+    assert server.hear() == "ECONNABORTED"
+    assert client.hear() == "ECONNRESET"
+    assert stage.standing("n0") == []
 
 
 @pytest.mark.long
@@ -499,8 +529,9 @@ def test_a_paused_host_uses_no_address_after_its_lease(stage: Stage, lease_s: fl
         finally:
             stage.lab.thaw("n0")
         if lease_s is not None:
-            holder.see_until(place(IPV4, 24), stands=False)
+            holder.hear_until("silenced")
             _hold_until(page, time.clock_gettime(time.CLOCK_BOOTTIME) + 60)
+            holder.say("resume")
             holder.take(IPV4, 24)
             assert _answers(stage, IPV4)
         client.process.kill()

@@ -174,7 +174,7 @@ def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
 
     wait_until("its addresses are taken", is_taken, timeout_s=20)
     if fault == "private link cut":
-        assert watched.on_host(victim) == set()
+        wait_until("it hears of the takeover", lambda: not watched.on_host(victim), timeout_s=20)
     said, taken = len(talk.read_text()), watched.now()
     wait_until("the client has gone on", lambda: len(talk.read_text()) > said + 10, timeout_s=10)
     end = watched.now()

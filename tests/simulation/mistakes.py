@@ -13,6 +13,7 @@ from ctdbpy.core.effects import JobKind, StartJob, UpdateGuard
 from ctdbpy.core.facts import LockFacts, Membership
 from ctdbpy.core.failover import run as run_of_addresses
 from ctdbpy.core.failover.addresses import Addresses
+from ctdbpy.core.failover.silence import Silence
 from ctdbpy.core.fencing import fencing
 from ctdbpy.core.fencing.disk_beats import Confirmed, DiskBeats, Event
 from ctdbpy.core.fencing.fencing import Fencing
@@ -22,6 +23,7 @@ from ctdbpy.core.inputs import Fenced, PeerState
 from ctdbpy.core.leader import recovery
 from ctdbpy.core.leader.agreeing import Agreeing
 from ctdbpy.core.leader.cluster_lock import ClusterLock
+from ctdbpy.core.leader.continuity import Continuity
 from ctdbpy.core.leader.control_round import ControlRound
 from ctdbpy.core.leader.election import Election
 from ctdbpy.core.leader.leader_loop import LeaderLoop
@@ -236,7 +238,12 @@ def suspended_for_ever(patch: pytest.MonkeyPatch) -> None:
 
 def addresses_outlive_the_lease(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimHost, "_left_s", lambda _self: None)
-    patch.setattr(Addresses, "_reason_to_drop", lambda _self: "")
+    patch.setattr(Silence, "reason_to_begin", lambda _self: "")
+    patch.setattr(Addresses, "validate", lambda _self: None)
+
+
+def sessions_outlive_a_recovery_without_their_node(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Continuity, "take_map", lambda _self, _generation: None)
 
 
 def who_is_left_out_keeps_its_lease(patch: pytest.MonkeyPatch) -> None:

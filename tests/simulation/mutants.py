@@ -153,6 +153,13 @@ TABLE: tuple[Mutant, ...] = (
         addresses=6,
     ),
     Mutant(
+        "sessions outlive a recovery without their node",
+        mistakes.sessions_outlive_a_recovery_without_their_node,
+        ("NoStaleSessions",),
+        _NETWORK,
+        addresses=6,
+    ),
+    Mutant(
         "who is left out keeps its lease",
         mistakes.who_is_left_out_keeps_its_lease,
         ("OneHost",),

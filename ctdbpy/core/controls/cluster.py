@@ -112,6 +112,7 @@ async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) 
         return refuse(obstacle)
     if not wanted.map or any(state.peer(pnn) is None for pnn in wanted.map):
         return refuse(f"the map {list(wanted.map)} does not name nodes of this cluster")
+    components.continuity.take_map(wanted.generation)
     state.set_map(wanted.generation, wanted.map)
     recovered = members.named(state, request.pnn, wanted) | members.presumed(state, request.pnn)
     state.membership.begin_map(wanted.generation, recovered, state.main_active())

@@ -79,6 +79,8 @@ async def _thaw_if_due(components: Components, database: Database, generation: i
     state = components.state
     obstacle = ""
     if state.lease.suspended:
+        # Sessions that cannot go on are reset before their programs get a record.
+        await components.addresses.operations.finish()
         # The leader may have given this node up during this recovery. Then only another recovery can let it
         # serve again.
         obstacle = await components.serve_lease.lasting_obstacle(components.runner) or state.recovery_wanted

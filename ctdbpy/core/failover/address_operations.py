@@ -13,6 +13,7 @@ from ctdbpy.core.effects import (
     PartFromClients,
     PutAddress,
     RemoveAddress,
+    SilenceAddresses,
     StopAnnouncing,
 )
 from ctdbpy.core.failover.table import Entry
@@ -22,6 +23,8 @@ from ctdbpy.core.state import State
 from ctdbpy.wire.structures import Connection, SockAddr
 
 _NOWHERE: Final[frozenset[str]] = frozenset()
+#: Stands for the address in an operation that concerns all of them.
+_ALL: Final = ""
 
 
 class AddressOperations:
@@ -73,6 +76,13 @@ class AddressOperations:
         deed_id, promise = self._begin(entry.address)
         if not promise.done:
             self._state.emit(PartFromClients(deed_id, entry.address))
+        return promise
+
+    def silence(self) -> Promise[str]:
+        """Keep all addresses and their sockets, but let no packet in or out."""
+        deed_id, promise = self._begin(_ALL)
+        if not promise.done:
+            self._state.emit(SilenceAddresses(deed_id))
         return promise
 
     def announce(self, entry: Entry, connections: tuple[Connection, ...]) -> None:

@@ -3,8 +3,8 @@
 
 To take an address, this node puts it on an interface, announces it, tells local programs, and then runs event
 scripts. To release one, it tells local programs, removes the address, ends its connections, and then runs
-event scripts. With `scripts_first` the scripts run before the address moves. A node that must not serve drops
-all addresses in the same step, without waiting for scripts.
+event scripts. With `scripts_first` the scripts run before the address moves. A node that leaves the cluster
+drops all addresses in the same step, without waiting for scripts. One without a lease goes silent first.
 
 The last order for an address wins. Earlier orders that are still under way are answered with `OTHER_ORDER`.
 
@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from ctdbpy.core.effects import LogLevel, ReadPublicAddresses
 from ctdbpy.core.failover.address_operations import AddressOperations
+from ctdbpy.core.failover.silence import Silence
 from ctdbpy.core.failover.table import AddressTable, Entry
 from ctdbpy.core.inputs import PublicAddress, PublicAddressesRead
 from ctdbpy.core.moments import earliest
@@ -64,6 +65,7 @@ class Addresses:
         self._run_event = run_event
         self.table = AddressTable(state.pnn, moves_addresses=state.config.moves_addresses)
         self.operations = AddressOperations(state, runner)
+        self.silence = Silence(state, self.table, self.operations)
         self._releases: dict[str, Procedure[str]] = {}
         #: By address: the event `takeip` that is still running.
         self._takeips: dict[str, Procedure[str]] = {}
@@ -412,7 +414,7 @@ class Addresses:
     # -- dropping when this node must not serve ------------------------------------------------------
 
     def settle(self) -> None:
-        """Drop all addresses if this node must not serve. Run `takeip` events that are due."""
+        """Silence or drop all addresses if this node must not serve. Run `takeip` events that are due."""
         state = self._state
         if not state.config.moves_addresses:
             return
@@ -422,11 +424,16 @@ class Addresses:
             self._unsettled_since_s = None
         elif self._unsettled_since_s is None:
             self._unsettled_since_s = state.now_s
+        if self.table.here and (reason := self.silence.reason_to_begin()):
+            self.silence.begin(reason)
         if self.table.here and (reason := self._reason_to_drop()):
             self.drop_all(reason)
+        self.silence.settle()
         if self._owed and not state.is_recovering:
             self._pay_scripts()
-        state.holds_addresses = bool(self.table.here) or self.operations.are_busy
+        state.holds_addresses = (
+            bool(self.table.here) and not self.table.is_silent
+        ) or self.operations.are_busy
 
     def _pay_scripts(self) -> None:
         """Run the event `takeip` again for addresses for which it was cancelled or has failed."""
@@ -447,10 +454,8 @@ class Addresses:
             return "this node is shutting down"
         if state.is_inactive:
             return "this node is banned or stopped"
-        if state.lease.presumed_dead:
-            return state.lease.presumed_dead
-        if state.lease.suspended and not (state.keeps_addresses and state.has_majority):
-            return f"this node is suspended: {state.lease.suspended}"
+        if reason := self.silence.reason_to_drop():
+            return reason
         due_s = self._drop_s
         if due_s is not None and state.now_s >= due_s:
             return f"no recovery has succeeded for {state.tunables.recovery_drop_all_ips} s"
@@ -467,7 +472,7 @@ class Addresses:
         """When `settle` is due: to drop addresses because no recovery succeeds, or to run `takeip` again."""
         drop_s = self._drop_s if self.table.here else None
         owed = () if self._state.is_recovering else self._owed.values()
-        return earliest(drop_s, *owed)
+        return earliest(drop_s, self.silence.deadline_s, *owed)
 
     def wake(self, now_s: float) -> None:
         """Call `settle`."""
@@ -483,8 +488,9 @@ class Addresses:
         for interface in table.interfaces.values():
             carried = sum(entry.interface == interface.name for entry in table.here.values())
             assert interface.references == carried, interface
-        if state.config.moves_addresses and (state.is_inactive or state.lease.presumed_dead):
-            assert not table.here, table.here
+        if state.config.moves_addresses and table.here:
+            assert not state.is_inactive, table.here
+            assert table.is_silent or not state.lease.presumed_dead, table.here
 
     # -- in detail ---------------------------------------------------------------------------------
 

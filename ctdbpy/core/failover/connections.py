@@ -138,7 +138,7 @@ class Connections:
         """Another node reports a connection that it has or had. Returns why it cannot be kept, or ""."""
         connection = canonical(connection)
         entry = self._table.find(connection.dst.host)
-        if entry is None or not self._is_ours(entry):
+        if entry is None or not self._is_ours(entry) or self._table.is_silent:
             return self.add(connection, tell_later=False)
         # This node has taken the address since, so only this node can still send a tickle to the client.
         if entry.is_put:
@@ -191,7 +191,7 @@ class Connections:
         entry = self._table.find(tickles.address.canonical().host)
         if entry is None:
             return False
-        if not self._is_ours(entry):
+        if not self._is_ours(entry) or self._table.is_silent:
             kept = tickles.connections[:ADDRESS_MAX]
             entry.connections = {canonical(each): None for each in kept}
         return True
@@ -211,6 +211,8 @@ class Connections:
     def _tell(self, entry: Entry, destnode: int = BROADCAST_CONNECTED) -> None:
         if destnode == BROADCAST_CONNECTED:
             self._table.unsent_connections.discard(entry.address)
+        if self._table.is_silent:
+            return
         tickles = TickleList(SockAddr(entry.address), tuple(entry.connections))
         self._routing.tell(destnode, Control.SET_TCP_TICKLE_LIST, tickles.pack(), others_only=True)
 

@@ -102,6 +102,8 @@ class AddressTable:
         self.interfaces: dict[str, Interface] = {}
         #: The addresses that this node serves or is taking.
         self.here: dict[str, Entry] = {}
+        #: These addresses are silent: another node may serve them by now.
+        self.is_silent = False
         #: Addresses of this node whose lists of connections have changed since they were sent to other nodes.
         self.unsent_connections: set[str] = set()
         #: Counter: increased when the set of addresses that this node could serve may have changed.

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-from ctdbpy.core.effects import DropLock, LogLevel, TakeLock
-from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, LockStalled
+from ctdbpy.core.effects import DropLock, LogLevel, TakeLock, WriteLockValue
+from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
 from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.roles import Role
@@ -113,6 +113,9 @@ class ClusterLock:
         self._found: str | None = None
         #: The lock file has been seen on a file system that other hosts can see, too.
         self.was_mounted = False
+        #: The generation that the lock file had when this node took it; None if the lock cannot keep one.
+        self.value: int | None = None
+        self._writes: list[Promise[None]] = []
 
     @property
     def name(self) -> str:
@@ -195,6 +198,23 @@ class ClusterLock:
             self._state.log(LogLevel.NOTICE, f"{self.name} answers again")
             self._state.trouble(_TROUBLE, "")
 
+    def write_value(self, generation: int) -> Promise[None]:
+        """Store a generation for later holders. Done when it is on the storage, or the lock is gone."""
+        promise: Promise[None] = Promise()
+        if self.is_held and self.value is not None:
+            self._writes.append(promise)
+            self._state.emit(WriteLockValue(self._attempt, generation))
+        else:
+            promise.resolve(None)
+        return promise
+
+    def value_written(self, written: LockValueWritten) -> None:
+        """The oldest write has ended. If it failed, the cluster goes on: clients are waiting."""
+        if self._writes and written.attempt == self._attempt:
+            if written.error:
+                self._log(LogLevel.WARNING, f"{self.name} has an old generation: {written.error}")
+            self._writes.pop(0).resolve(None)
+
     def paused(self, seconds: float) -> None:
         """This host was paused. If the others have given it up, the file system may have done so, too."""
         if self._state.policy.lock_decides and seconds >= self._state.silence_s:
@@ -228,6 +248,7 @@ class ClusterLock:
         elif answer.outcome is LockOutcome.HELD:
             took_s = state.now_s - self._began_s
             self._enter(Hold.HELD)
+            self.value = answer.value
             self._failures = 0
             self._logged.clear()
             self._succeed()
@@ -276,6 +297,8 @@ class ClusterLock:
         self._due_s = None if timeout_s is None else state.now_s + timeout_s
         state.lock.view = holds(self._attempt) if hold is Hold.HELD else ""
         state.lock.is_stalled = False
+        while self._writes:
+            self._writes.pop().resolve(None)
 
     # -- checking that the leader holds the lock --------------------------------------------------
 

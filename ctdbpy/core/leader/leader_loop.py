@@ -236,7 +236,7 @@ class LeaderLoop:
             case Recover(reason, lmasters):
                 self._recovering, self._end = True, Promise()
                 self._state.membership.begin_recovery(self._serving(nodes))
-                seen = tuple(node.generation for node in nodes if node.is_active)
+                seen = {node.pnn: node.generation for node in nodes if node.is_active}
                 is_done = await self._recovery.run(reason, lmasters, seen)
                 self._recovery_over()
                 if is_done or not self._returns.due(self._state.main_active()):

@@ -14,6 +14,7 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.agreeing import Agreeing
+from ctdbpy.core.leader.continuity import Continuity
 from ctdbpy.core.leader.control_round import Failed, Overtaken
 from ctdbpy.core.leader.fitness import Fitness
 from ctdbpy.core.leader.generations import following, latest
@@ -58,6 +59,7 @@ class Recovery:
         remote: RemoteNodes,
         histories: Histories,
         stale: StaleCopies,
+        continuity: Continuity,
     ) -> None:
         self._state = state
         self._runner = runner
@@ -71,6 +73,7 @@ class Recovery:
         self.remote = remote
         self._histories = histories
         self.stale = stale
+        self._continuity = continuity
         #: Nodes that have asked for another recovery since this one sent its map.
         self._wanting: set[int] = set()
 
@@ -78,10 +81,10 @@ class Recovery:
         """A node asks for a recovery. It will refuse the end of the one under way."""
         self._wanting.add(pnn)
 
-    async def run(self, reason: str, lmasters: tuple[int, ...], seen: tuple[int, ...]) -> bool:
+    async def run(self, reason: str, lmasters: tuple[int, ...], seen: Mapping[int, int]) -> bool:
         """Recover the cluster. Returns False if a step failed; the nodes then stay in recovery mode.
 
-        lmasters: the nodes in the new map. seen: the generations of the active nodes' present maps.
+        lmasters: the nodes in the new map. seen: by pnn, the generation of each active node's present map.
         """
         state = self._state
         began_s = state.now_s
@@ -103,7 +106,7 @@ class Recovery:
         remote = self.remote.fetched()
         for pnn, fetched in remote.items():
             copies[pnn] = {db_id: each.generation for db_id, each in fetched.copies.items() if each.number}
-        generation = self._next_generation(seen, copies)
+        generation = self._next_generation(tuple(seen.values()), copies)
         worth = self._worth(copies)
         limits = self._returns.step_limits(nodes)
         rebuild = Rebuild(
@@ -126,6 +129,7 @@ class Recovery:
             await rebuild.all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
             await rebuild.all(nodes, Control.START_RECOVERY)
             await self._agreeing.adopt(rebuild)
+            await self._continuity.announce(generation, nodes, seen)
             vnnmap = VnnMap(generation, lmasters)
             announce(state, vnnmap, nodes)
             # A node that still wants another recovery says so again when it has the new map.

@@ -25,8 +25,10 @@ EMPTY_COPIES: Final = "empty-copies"
 EARLY_COMMITS: Final = "early-commits"
 #: Feature: the node keeps the histories of its databases.
 HISTORIES: Final = "histories"
+#: Feature: as holder of a lock file that decides, the node writes the generation into it.
+LOCK_VALUE: Final = "lock-value"
 #: What this release can do and older ones cannot, one word each.
-FEATURES: Final = (AGREES, EMPTY_COPIES, EARLY_COMMITS, HISTORIES)
+FEATURES: Final = (AGREES, EMPTY_COPIES, EARLY_COMMITS, HISTORIES, LOCK_VALUE)
 
 
 def own_profile(state: State) -> Profile:

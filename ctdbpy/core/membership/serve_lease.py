@@ -17,7 +17,7 @@ from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.roles import SERVICE_TRANSITIONS, Service
-from ctdbpy.core.state import LEAVING, NOBODY, Database, Freeze, Peer, State
+from ctdbpy.core.state import LEAVING, NOBODY, Freeze, Peer, State
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
@@ -84,6 +84,13 @@ class ServeLease:
             self._state.lease.presumed_dead = text
             self._state.lease.last_pause_s = self._state.now_s
             self.suspend(text)
+
+    def addresses_silenced(self, dropped: str) -> None:
+        """The host has silenced the public addresses by itself. dropped: why it has removed them, or ""."""
+        lease = self._state.lease
+        lease.presumed_dead = lease.presumed_dead or "the lease on them has ended"
+        lease.left_out = dropped or lease.left_out
+        self.suspend(_NO_LEASE)
 
     # -- suspension ---------------------------------------------------------------------------------
 
@@ -165,7 +172,7 @@ class ServeLease:
         if state.lease.suspended:
             state.log(LogLevel.NOTICE, f"serves again after it was suspended: {state.lease.suspended}")
         self._enter(Service.MEMBER)
-        state.lease.presumed_dead = ""
+        state.lease.presumed_dead = state.lease.left_out = ""
         participants = state.membership.participants
         state.membership.end_map(state.generation, participants | {*state.active(), *state.lmasters})
 
@@ -302,7 +309,7 @@ class ServeLease:
         enough: these usually wait for another database, which the next recovery gives them.
         """
         state = self._state
-        moving = [each.name for each in state.databases.values() if not _is_closed(each)]
+        moving = [each.name for each in state.databases.values() if not each.is_closed]
         if state.lease.suspended and not state.membership.map_is_new and moving:
             text = f"cannot suspend: {len(moving)} databases are not frozen after {FROZEN_WITHIN_S:g} s"
             state.log(
@@ -353,8 +360,3 @@ class ServeLease:
         if self._leaderless_s is not None and now_s >= self._leaderless_s:
             self._leaderless_s = None
             self.suspend("no node leads")
-
-
-def _is_closed(database: Database) -> bool:
-    """True if no local program can lock a record of this database any more."""
-    return database.is_frozen or (database.holders is not None and database.holders.is_exclusive)

@@ -28,6 +28,7 @@ from ctdbpy.core.effects import (
     ReplyToClient,
     RunEvent,
     SendMessage,
+    SilenceAddresses,
     StartJob,
     StopJob,
     Unlisten,
@@ -386,7 +387,7 @@ class Harness:
                     return [EventEnded(event_id, *self.verdicts.get(name, (0, "")))]
             case PutAddress() | RemoveAddress():
                 return self.host.take(effect)
-            case HoldAnswers(deed_id) | PartFromClients(deed_id):
+            case HoldAnswers(deed_id) | PartFromClients(deed_id) | SilenceAddresses(deed_id):
                 return [AddressDone(deed_id)]
             case ReadPublicAddresses(read_id):
                 return [replace(self.addresses_file, read_id=read_id)]

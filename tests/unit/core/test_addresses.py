@@ -22,12 +22,11 @@ from ctdbpy.core.effects import (
 )
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.inputs import (
+    AddressesSilenced,
     EventEnded,
     HostAddress,
     HostSeen,
-    LeaseLost,
     LinkState,
-    Paused,
     PublicAddress,
     RivalSeen,
     ShutdownAsked,
@@ -385,7 +384,7 @@ def test_two_clients_that_order_the_same_release_both_get_a_reply() -> None:
     assert len(of_kind(harness.effects, RemoveAddress)) == 1
 
 
-@pytest.mark.parametrize("reason", ["stopped", "banned", "no lease", "pause", "shutdown", "no recovery"])
+@pytest.mark.parametrize("reason", ["stopped", "banned", "left out", "shutdown", "no recovery"])
 def test_a_node_that_must_not_serve_drops_everything(reason: str) -> None:
     changes: dict[str, Any] = {"scripts_first": True, "tunables": Tunables(recovery_drop_all_ips=7)}
     harness = alone(**changes)
@@ -400,11 +399,8 @@ def test_a_node_that_must_not_serve_drops_everything(reason: str) -> None:
             harness.node.components.flags.ban(10, "a test")
             harness.advance(0)
             harness.give(harness.host.seen())
-        case "no lease":
-            harness.node.components.serve_lease.suspend("a test")
-            harness.give(LeaseLost("a test"))
-        case "pause":
-            harness.give(Paused(2.0))
+        case "left out":
+            harness.give(AddressesSilenced("a test"))
         case "shutdown":
             harness.give(ShutdownAsked("a test"))
         case "no recovery":

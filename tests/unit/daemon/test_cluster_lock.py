@@ -21,12 +21,13 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.locks import own_disk
-from ctdbpy.core.effects import TakeLock
-from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled
+from ctdbpy.core.effects import TakeLock, WriteLockValue
+from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
 from ctdbpy.daemon import cluster_lock
 from ctdbpy.daemon.cluster_lock import ClusterLocks
 from ctdbpy.daemon.tasks import Tasks
 from ctdbpy.host.children import Children
+from ctdbpy.wire.constants import INVALID_GENERATION
 from tests.unit.daemon.conftest import command_of, is_alive, wait_until
 
 LIMIT_S = 30.0
@@ -302,6 +303,31 @@ def test_a_file_system_that_hangs_for_a_while_is_reported_and_the_lock_stays_hel
     with_file(path, body, nodes=2, slow_s=0.2)
 
 
+def test_the_next_holder_reads_the_last_value(path: Path) -> None:
+    async def body(one: Locks, other: Locks) -> None:
+        assert (await one.attempt()).value == INVALID_GENERATION
+        for generation in (4_000_000_000, 7):
+            one.locks.write_value(WriteLockValue(1, generation))
+            assert await one.hear() == LockValueWritten(1)
+        assert await other.outcome() is CONTENDED
+        one.drop()
+        while (answer := await other.attempt()).outcome is not HELD:
+            pass
+        assert answer.value == 7
+
+    with_file(path, body, nodes=2)
+
+
+def test_a_file_with_other_content_has_no_value(path: Path) -> None:
+    path.write_text("do not remove this file\n")
+
+    async def body(one: Locks) -> None:
+        answer = await one.attempt()
+        assert (answer.outcome, answer.value) == (HELD, None)
+
+    with_file(path, body)
+
+
 def test_the_disk_of_the_lock_is_never_guessed(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """While the lookup of the mount hangs, the attempt hangs. A later attempt has a lookup of its own."""
     disk = str(own_disk(str(path)) or "")
@@ -318,7 +344,7 @@ def test_the_disk_of_the_lock_is_never_guessed(path: Path, monkeypatch: pytest.M
             one.locks.take(TakeLock(1))
             await one.until(began.is_set)
         try:
-            assert await other.attempt() == LockAnswered(1, HELD, "", disk)
+            assert await other.attempt() == LockAnswered(1, HELD, "", disk, INVALID_GENERATION)
             # The spare helper is started a second later. A timeout of the lookup would be over by then.
             await other.until(lambda: len(other.children.running) == 2)
             assert one.said.empty()

@@ -1,0 +1,113 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A node that must not serve goes silent first, and drops its public addresses only if it has to.
+
+A silent host keeps its addresses and sockets, but no packet gets in or out. If no recovery goes on without
+the node meanwhile, its clients notice only a delay.
+
+Source: docs/decisions/026.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ctdbpy.core.effects import LogLevel, PausePrograms, ResumeAddresses
+from ctdbpy.core.failover.address_operations import AddressOperations
+from ctdbpy.core.failover.table import AddressTable
+from ctdbpy.core.procedures import Promise
+from ctdbpy.core.state import State
+
+#: A node is silent for at most this long. By then Windows has given up its sessions. Until then the node's
+#: programs keep their locks in the cluster file system, unless it hears that another host has its addresses.
+SILENT_MAX_S: Final = 60.0
+
+
+class Silence:
+    """Silences all addresses of this node together, and lets them answer again."""
+
+    def __init__(self, state: State, table: AddressTable, operations: AddressOperations) -> None:
+        self._state = state
+        self._table = table
+        self._operations = operations
+        self._since_s = 0.0
+        #: While this node is silent: the host's answer to that request.
+        self._answer: Promise[str] | None = None
+        self._paused: tuple[int, ...] = ()
+
+    def begin(self, reason: str) -> None:
+        """Go silent, unless this node is so already."""
+        state = self._state
+        if self._answer is None:
+            self._since_s, self._answer = state.now_s, self._operations.silence()
+            self._table.is_silent = True
+            if self._table.here:
+                state.log(LogLevel.WARNING, f"public addresses are silent, sessions are kept: {reason}")
+
+    def reason_to_begin(self) -> str:
+        """Why other nodes may take over this node's addresses now, "" if they may not."""
+        state = self._state
+        if state.lease.presumed_dead:
+            return state.lease.presumed_dead
+        if state.lease.suspended and not (state.keeps_addresses and state.has_majority):
+            return f"this node is suspended: {state.lease.suspended}"
+        return ""
+
+    def reason_to_drop(self) -> str:
+        """Why the sessions of this silent node cannot go on, "" if they still may."""
+        state = self._state
+        if self._answer is None:
+            return ""
+        if state.own.is_remote or not state.config.puts_addresses:
+            # A remote node rejoins without its records. Addresses that another program puts are not silenced.
+            return self.reason_to_begin()
+        if self._answer.done and self._answer.result():
+            return f"cannot silence them: {self._answer.result()}"
+        if state.now_s >= self._since_s + SILENT_MAX_S:
+            return f"this node has been silent for {SILENT_MAX_S:g} s"
+        return state.lease.left_out
+
+    def settle(self) -> None:
+        """Pause the programs that serve clients while this node is silent. End that after a recovery."""
+        if self._answer is None:
+            return
+        if (pids := self._programs_to_pause()) != self._paused:
+            self._paused = pids
+            self._state.emit(PausePrograms(pids))
+        if not self._state.lease.suspended and not self._state.is_inactive and not self._operations.are_busy:
+            self._end()
+
+    @property
+    def deadline_s(self) -> float | None:
+        """When the addresses are dropped at the latest."""
+        return self._since_s + SILENT_MAX_S if self._answer is not None and self._table.here else None
+
+    def _end(self) -> None:
+        state, table = self._state, self._table
+        self._answer, table.is_silent = None, False
+        if state.config.puts_addresses:
+            state.emit(ResumeAddresses())
+        for entry in table.here.values():
+            # Neighbours may have asked for the address in vain, and other nodes have missed connections.
+            self._operations.announce(entry, ())
+            table.unsent_connections.add(entry.address)
+        if table.here:
+            text = f"public addresses answer again after {state.now_s - self._since_s:.1f} s"
+            state.log(LogLevel.NOTICE, f"{text}: no recovery went on without this node")
+
+    def _programs_to_pause(self) -> tuple[int, ...]:
+        """smbd would otherwise go on with requests that it has received but not read yet.
+
+        A program that holds a record is not paused, because the next recovery has to wait for it.
+        """
+        state = self._state
+        is_taken_in = state.membership.map_is_new and not state.recovery_wanted
+        if not self._table.here or not state.lease.suspended or is_taken_in:
+            return ()
+        if not all(each.is_closed for each in state.databases.values()):
+            return ()
+        waiting = [each.holders for each in state.databases.values() if each.holders and not each.is_frozen]
+        if not all(each.processes for each in waiting):
+            return ()
+        holders = {process.pid for each in waiting for process in each.processes}
+        serving = {client.pid for client in state.clients.values() if client.connections and client.pid}
+        return tuple(sorted(serving - holders))
