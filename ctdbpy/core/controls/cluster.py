@@ -62,11 +62,11 @@ async def _set_recmode(components: Components, request: Request, mode: int) -> R
     await components.serve_lease.lasting_obstacle(components.runner)
     if reason := _obstacle(components):
         return refuse(reason)
-    if reason := await components.cluster_lock.check():
+    if reason := await components.cluster_lock.check() or _obstacle(components):
         return refuse(reason)
     if state.databases and all(database.is_frozen for database in state.databases.values()):
         await components.freezes.thaw_all()
-    # This node's state may have changed during the waits above. It may have a new database, too.
+    # This node's state may have changed during the thaw. It may have a new database, too.
     if reason := _obstacle(components):
         return refuse(reason)
     if known != (state.generation, state.membership.map_is_new):
