@@ -183,6 +183,16 @@ def test_routes_move_with_their_address(nodes: Nodes) -> None:
 
 
 @pytest.mark.long
+def test_addresses_get_their_routes_again_after_a_flush(nodes: Nodes) -> None:
+    """Network managers flush interfaces."""
+    wait_until("each address has its routes", nodes.are_routes_right, timeout_s=LIMIT_S)
+    nodes.sh("n1", "ip addr flush dev pub0")
+    wait_until("the addresses are back", lambda: nodes.all_hosted() == set(ADDRESSES), timeout_s=LIMIT_S)
+    wait_until("each has its routes again", nodes.are_routes_right, timeout_s=LIMIT_S)
+    assert nodes.routed("n1")
+
+
+@pytest.mark.long
 def test_the_leader_has_made_a_backup(nodes: Nodes) -> None:
     def backups() -> list[str]:
         return nodes.sh("n0", "ls /cluster/backups/*.tar.gz", check=False).split()

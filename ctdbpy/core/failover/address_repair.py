@@ -143,6 +143,11 @@ class AddressRepair:
         error = await self._deeds.put(entry)
         if not error and entry.order_number == order_number:
             self._deeds.announce(entry, tuple(entry.connections))
+            if entry.interface not in carriers:
+                # Routes have gone with the address. Scripts add them at `takeip` and `ipreallocated`, and a
+                # takeover run brings both events.
+                entry.owes_scripts = True
+                self._addresses.run_reason = f"{entry.address} was put back on {entry.interface}"
         return error
 
     # -- asking for takeover runs ------------------------------------------------------------------

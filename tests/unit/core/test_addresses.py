@@ -313,6 +313,18 @@ def test_addresses_that_were_changed_by_hand_are_restored() -> None:
     assert harness.host.carried == {ONE: (24, "eth0"), "203.0.113.9": (24, "eth0")}
 
 
+def test_scripts_hear_of_an_address_that_was_put_back() -> None:
+    harness = alone()
+    harness.node.components.takeovers.disable(0)
+    harness.advance(3)
+    harness.events.clear()
+    del harness.host.carried[ONE]
+    harness.give(harness.host.seen())
+    harness.advance(1)
+    events = [(each.name, *each.args) for each in harness.events if each.name != "monitor"]
+    assert events == [("takeip", "eth0", ONE, "24"), ("ipreallocated",)]
+
+
 def test_addresses_of_an_earlier_run_are_removed_at_the_start() -> None:
     harness = Harness(start=False, public_addresses=LINES)
     harness.node.components.takeovers.disable(1000)
