@@ -368,7 +368,7 @@ class Helper:
             self._send(f"done {deed} cannot put '{text_of(address)}' on '{interface}': the lease is over")
             return
         try:
-            self._host.put(address, prefix, interface)
+            self._host.put(address, prefix, interface, self._held)
         except HostError as error:
             self._send(f"done {deed} {error}")
             if not self._host.carries(address):

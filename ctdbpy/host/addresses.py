@@ -26,12 +26,8 @@ from ctdbpy.values import immutable
 #: How long to wait until the kernel has made a new IPv6 address usable.
 LOCAL_LIMIT_S: Final = 0.1
 
-#: Settings that an interface with public addresses needs, and what happens without them.
-_SETTINGS: Final = {
-    "promote_secondaries": "when its first address is removed, the others of that network go with it",
-    "arp_filter": "with two interfaces on one network, the wrong one may answer for an address",
-}
-_SETTINGS_PATH: Final = "/proc/sys/net/ipv4/conf/{interface}/{setting}"
+#: The only setting of the host that is changed.
+_PROMOTE_PATH: Final = "/proc/sys/net/ipv4/conf/{interface}/promote_secondaries"
 
 
 @immutable
@@ -108,17 +104,31 @@ class HostAddresses:
         """True if any interface carried the address in the last snapshot."""
         return address in self._sight.addresses
 
-    def put(self, address: bytes, prefix: int, interface: str) -> None:
-        """Put the address on this interface, and remove it from all others. Raises HostError."""
+    def put(self, address: bytes, prefix: int, interface: str, public: Collection[bytes]) -> None:
+        """Put the address on this interface, and remove it from all others. Raises HostError.
+
+        `public`: the public addresses that this host has already.
+        """
         link = self.link(interface)
         self._prepare(link)
+        # Connections that this host makes must not begin at an address that can move. The kernel sees to that
+        # for IPv4. Without a fixed address here, it would prefer one of another network to a deprecated one.
+        is_deprecated = len(address) == 16 and self._has_fixed_ipv6(link, {address, *public})
         with netlink.open_events(netlink.IPV6_ROUTES) as routes:
-            self._put(InterfaceAddress(address, prefix, link.index), interface)
+            self._put(InterfaceAddress(address, prefix, link.index), interface, is_deprecated=is_deprecated)
             # Without a carrier the kernel does not use an IPv6 address yet, so there is nothing to wait for.
             if len(address) == 16 and link.is_up:
                 self._await_local(address, routes)
 
-    def _put(self, wanted: InterfaceAddress, interface: str) -> None:
+    def _has_fixed_ipv6(self, link: Link, public: Collection[bytes]) -> bool:
+        return any(
+            each.index == link.index
+            for address, standing in self._sight.addresses.items()
+            if len(address) == 16 and address not in public and not netlink.is_link_local(address)
+            for each in standing
+        )
+
+    def _put(self, wanted: InterfaceAddress, interface: str, *, is_deprecated: bool) -> None:
         address = wanted.address
         standing = [each for each in self._standing(address) if each != wanted]
         if len(address) == 16:
@@ -127,7 +137,7 @@ class HostAddresses:
                 self._delete(each)
                 standing.remove(each)
         try:
-            netlink.add_address(self._route, wanted)
+            netlink.add_address(self._route, wanted, is_deprecated=is_deprecated)
         except OSError as error:
             if error.errno != errno.EEXIST:
                 what = f"{text_of(address)}/{wanted.prefix}"
@@ -220,13 +230,15 @@ class HostAddresses:
         if link.index in self._prepared:
             return
         self._prepared.add(link.index)
-        for setting, consequence in _SETTINGS.items():
-            path = _SETTINGS_PATH.format(interface=link.name, setting=setting)
-            try:
-                with open(path, "rb") as file:
-                    is_set = file.read() == b"1\n"
-                if not is_set:
-                    with open(path, "wb") as file:
-                        file.write(b"1")
-            except OSError as error:
-                self._log(f"cannot set '{path}' to 1: {error.strerror}; {consequence}")
+        path = _PROMOTE_PATH.format(interface=link.name)
+        try:
+            with open(path, "rb") as file:
+                is_set = file.read() == b"1\n"
+            if not is_set:
+                with open(path, "wb") as file:
+                    file.write(b"1")
+        except OSError as error:
+            self._log(
+                f"cannot set '{path}' to 1: {error.strerror}; "
+                "when its first address is removed, the others of that network go with it"
+            )

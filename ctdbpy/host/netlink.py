@@ -58,7 +58,10 @@ _IFLA_IFNAME: Final = 3
 _IFA_ADDRESS: Final = 1
 _IFA_LOCAL: Final = 2
 _IFA_BROADCAST: Final = 4
+_IFA_CACHEINFO: Final = 6
 _IFA_F_NODAD: Final = 0x02
+#: struct ifa_cacheinfo: preferred for 0 s, valid for ever, and two times that only the kernel sets.
+_DEPRECATED: Final = struct.pack("=IIII", 0, 0xFFFFFFFF, 0, 0)
 _SCOPE_LINK: Final = 253
 
 _HEADER: Final = struct.Struct("=IHHII")
@@ -227,9 +230,13 @@ def addresses(netlink: Netlink) -> list[InterfaceAddress]:
     return found
 
 
-def add_address(netlink: Netlink, wanted: InterfaceAddress) -> None:
-    """Put an address. For IPv6, the kernel does not check first if another machine has it. Raises OSError."""
-    netlink.ask(_RTM_NEWADDR, CREATE_NEW, _address_body(wanted))
+def add_address(netlink: Netlink, wanted: InterfaceAddress, *, is_deprecated: bool = False) -> None:
+    """Put an address. For IPv6, the kernel does not check first if another machine has it. Raises OSError.
+
+    The kernel avoids a deprecated address as the source of new connections (RFC 6724, section 5, rule 3).
+    """
+    lifetimes = attribute(_IFA_CACHEINFO, _DEPRECATED) if is_deprecated else b""
+    netlink.ask(_RTM_NEWADDR, CREATE_NEW, _address_body(wanted) + lifetimes)
 
 
 def delete_address(netlink: Netlink, wanted: InterfaceAddress) -> None:
@@ -249,11 +256,16 @@ def is_local(netlink: Netlink, address: bytes) -> bool:
     return any(kind == _RTM_NEWROUTE and _ROUTE.unpack_from(each)[7] == _RTN_LOCAL for kind, each in answers)
 
 
+def is_link_local(address: bytes) -> bool:
+    """Return whether this is an IPv6 address that is valid on one link only."""
+    return len(address) == 16 and address[:2] == b"\xfe\x80"
+
+
 def _address_body(wanted: InterfaceAddress) -> bytes:
     is_ipv6 = len(wanted.address) == 16
     family = socket.AF_INET6 if is_ipv6 else socket.AF_INET
     flags = _IFA_F_NODAD if is_ipv6 else 0
-    scope = _SCOPE_LINK if wanted.address[:2] == b"\xfe\x80" else 0
+    scope = _SCOPE_LINK if is_link_local(wanted.address) else 0
     body = _ADDRESS.pack(family, wanted.prefix, flags, scope, wanted.index)
     body += attribute(_IFA_LOCAL, wanted.address) + attribute(_IFA_ADDRESS, wanted.address)
     if not is_ipv6 and wanted.prefix < 31:

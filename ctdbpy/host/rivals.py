@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Finds other machines that use a public address of this host, by asking the network for the address.
 
-A host does not get its own question, so only another machine can answer. If there is one, clients talk to the
-machine that answered them first. Only IPv4 addresses are checked.
+If another machine answers, clients talk to the machine that answered them first. This host answers, too, if
+it has a second card in the same network; that does not count. Only IPv4 addresses are checked.
 
 Source: RFC 5227, section 2.1.1.
 """
@@ -13,10 +13,11 @@ import socket
 import struct
 from array import array
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final
 
-from ctdbpy.host import raw_packets
+from ctdbpy.errors import HostError
+from ctdbpy.host import netlink, raw_packets
 from ctdbpy.host.raw_packets import ArpKind
 from ctdbpy.values import immutable
 
@@ -89,6 +90,7 @@ class Rivals:
     def read(self, now_s: float, held: Mapping[bytes, str]) -> list[tuple[bytes, str]]:
         """Return addresses for which another machine has begun to answer, each with its hardware address."""
         new = []
+        own: set[bytes] | None = None
         for _ in range(_ANSWERS_MAX):
             try:
                 packet, (interface, *_) = self._socket.recvfrom(_READ_BYTES)
@@ -96,6 +98,10 @@ class Rivals:
                 break
             answer = raw_packets.parse_arp(packet)
             if answer is None or answer.kind != ArpKind.REPLY or held.get(answer.sender) != interface:
+                continue
+            if own is None:
+                own = _own_cards()
+            if answer.sender_hardware in own:
                 continue
             if answer.sender not in self._rivals:
                 new.append((answer.sender, answer.sender_hardware.hex(":")))
@@ -112,3 +118,12 @@ class Rivals:
         for address in over:
             del self._rivals[address]
         return over
+
+
+def _own_cards() -> set[bytes]:
+    """The hardware addresses of this host; none if the kernel does not list them."""
+    try:
+        with closing(netlink.Netlink()) as route:
+            return {link.hardware_address for link in netlink.links(route).values()}
+    except (HostError, OSError):
+        return set()

@@ -238,6 +238,81 @@ def test_another_machine_with_the_same_address_is_noticed(stage: Stage, holder: 
     assert line == f"rival {IPV4}"
 
 
+def _add_a_second_card(stage: Stage, host: str) -> None:
+    """Give a host the cards mgmt0 and pub0 on one switch. Its cable becomes the uplink of a bridge in it."""
+    script = f"""
+        ip addr flush dev pub0; ip link set pub0 down; ip link set pub0 name uplink
+        ip link add switch type bridge; ip link set uplink master switch up; ip link set switch up
+        echo 8 >/proc/sys/net/ipv4/conf/switch/arp_ignore
+        for card in mgmt0 pub0; do
+            ip link add $card type veth peer name port-$card
+            ip link set port-$card master switch up; ip link set $card up
+        done
+        ip addr add 10.78.0.11/24 dev mgmt0; ip addr add {stage.lab.address(host)}/24 dev pub0
+    """
+    stage.lab.run(host, ["sh", "-ec", script], timeout_s=LIMIT_S)
+    wait_until("its cards work", lambda: _answers(stage, stage.lab.address(host)), timeout_s=LIMIT_S)
+
+
+@pytest.mark.long
+def test_an_address_answers_although_the_route_to_its_clients_uses_another_card(stage: Stage) -> None:
+    """With arp_filter = 1, only mgmt0 may answer; with arp_ignore = 1, only pub0."""
+    _add_a_second_card(stage, "n0")
+    stage.run("n0", "sysctl -w net.ipv4.conf.all.arp_ignore=1")
+    assert stage.hold("n0").do("put", IPV4, "24", "pub0") == ""
+    assert _answers(stage, IPV4)
+
+
+@pytest.mark.long
+def test_a_second_card_of_the_host_is_not_another_machine(stage: Stage) -> None:
+    _add_a_second_card(stage, "n0")
+    holder, taken = stage.hold("n0"), "10.78.0.201"
+    stage.run("n1", f"ip addr add {taken}/24 dev pub0")
+    # The helper asks for the address that another machine really has after the other one.
+    holder.take(IPV4, 24)
+    holder.take(taken, 24)
+    while not (line := holder.hear()).startswith("rival "):
+        pass
+    assert line == f"rival {taken} {stage.run('n1', 'cat /sys/class/net/pub0/address').strip()}"
+
+
+def _source(stage: Stage, host: str) -> str:
+    """The address from which a host would connect to the client."""
+    words = stage.run(host, "ip route get fd00:78::101").split()
+    return words[words.index("src") + 1]
+
+
+def test_a_public_ipv6_address_serves_clients_but_is_not_the_source_of_connections(stage: Stage) -> None:
+    stage.run("n0", "ip addr add fd00:78::1/64 dev pub0 nodad")
+    holder, server = stage.hold("n0"), stage.serve("n0")
+    assert holder.do("put", IPV6, "64", "pub0") == ""
+    assert _source(stage, "n0") == "fd00:78::1"
+    # The address was not announced, so the client has to solicit it.
+    stage.connect(server, IPV6)
+    stage.run("n1", "ip addr add fd00:78::2/64 dev pub0 nodad")
+    second = stage.hold("n1")
+    assert holder.do("remove", IPV6) == ""
+    second.take(IPV6, 64)
+    card = stage.run("n1", "cat /sys/class/net/pub0/address").strip()
+    # The client sends nothing now, so only the advertisement can change its entry.
+    wait_until(
+        "the client has heard the advertisement",
+        lambda: card in stage.run("c0", f"ip neigh show {IPV6}"),
+        timeout_s=LIMIT_S,
+    )
+    stage.connect(stage.serve("n1"), IPV6)
+
+
+@pytest.mark.long
+def test_without_a_fixed_ipv6_address_a_public_one_is_the_source_and_not_a_private_one(stage: Stage) -> None:
+    stage.run("n0", "ip addr add fd00:77::1/64 dev priv0 nodad")
+    holder = stage.hold("n0")
+    for address in ("fd00:78::201", IPV6):
+        assert holder.do("put", address, "64", "pub0") == ""
+    assert holder.do("remove", "fd00:78::201") == ""
+    assert _source(stage, "n0") == IPV6
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(("address", "prefix"), [(IPV4, 24), (IPV6, 64)])
 def test_adding_an_address_to_another_interface_moves_it(holder: Holder, address: str, prefix: int) -> None:

@@ -95,7 +95,7 @@ def test_remaining_addresses_are_removed(stand: Interfaces, event: str) -> None:
     assert stand.event(event) == Ended(0, "address 10.0.0.1/24 is removed from interface eth0\n")
     calls = stand.calls()
     assert "ip addr del 10.0.0.1/24 dev eth0" in calls
-    assert ("set_proc sys/net/ipv4/conf/all/arp_filter 1" in calls) == (event == "init")
+    assert not [call for call in calls if "arp_filter" in call]
 
 
 def test_an_address_is_added(stand: Interfaces) -> None:
