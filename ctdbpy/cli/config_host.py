@@ -34,6 +34,7 @@ from ctdbpy.config.secrets import open_to_all
 from ctdbpy.config.service_files import check_service_files
 from ctdbpy.config.upstream_files import UpstreamFiles
 from ctdbpy.errors import ConfigError, HostError
+from ctdbpy.host.interface_script import skipped_code
 
 _SCRIPT_LIMIT_S: Final = 20.0
 
@@ -144,14 +145,16 @@ def _fence_secrets(configuration: Configuration) -> Iterator[str]:
 
 
 def _of_scripts(paths: Paths, file: Path | None) -> Iterator[Finding]:
-    """Warn if no event script is enabled, or if the file of an enabled one is missing."""
+    """Warn if no event script is enabled, if the file of one is missing, or if a site's code is skipped."""
     if file is not None and not file.is_dir():
         return
     # Imported here because it imports asyncio, which takes a while.
     from ctdbpy.host.scripts import list_scripts
 
+    paths = paths if file is None else files_in(paths, file)
+    yield from map(warning, skipped_code(paths.etc, paths.event_scripts))
     try:
-        scripts = list_scripts((paths if file is None else files_in(paths, file)).event_scripts)
+        scripts = list_scripts(paths.event_scripts)
     except FileNotFoundError:
         scripts = ()
     except OSError:

@@ -21,6 +21,7 @@ import ctdbpy
 from ctdbpy.config.loglevels import LOG_LEVELS
 from ctdbpy.daemon.script_starts import STARTUP, ScriptStarts, merged
 from ctdbpy.errors import HostError
+from ctdbpy.host import interface_script
 from ctdbpy.host.children import Child, Children
 from ctdbpy.host.logs import NOTICE
 from ctdbpy.host.scripts import Script, ScriptEnd, ScriptsRun, enable_script, last_words, list_scripts
@@ -37,7 +38,7 @@ RESULTS_MAX: Final = 100
 #: If this many events are waiting, further ones are refused: the scripts are too slow.
 WAITING_MAX: Final = 1000
 #: The script to leave out of each event. The daemon has already done its work, so the script would fail.
-DONE_ALREADY: Final = {"takeip": "10.interface", "releaseip": "10.interface", "updateip": "10.interface"}
+DONE_ALREADY: Final = dict.fromkeys(interface_script.SKIPPED_EVENTS, interface_script.NAME)
 STACKS_LIMIT_S: Final = 5.0
 DEBUG_LIMIT_S: Final = 60.0
 NOTIFY_LIMIT_S: Final = 60.0

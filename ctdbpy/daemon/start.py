@@ -69,6 +69,7 @@ from ctdbpy.errors import ConfigError, HostError, StoreError
 from ctdbpy.host.children import Children
 from ctdbpy.host.directories import RUN_MODE, ensure_directories
 from ctdbpy.host.first_process import leave_first_process
+from ctdbpy.host.interface_script import skipped_code
 from ctdbpy.host.logs import NOTICE, Logs, python_level
 from ctdbpy.host.notify import Notifier
 from ctdbpy.host.pidfile import PidFile
@@ -172,7 +173,7 @@ def _run(
     code = EXIT_CANNOT_START
     try:
         log.info("ctdbpyd %s starting as process %d", ctdbpy.__version__, os.getpid())
-        for line in configuration.warnings:
+        for line in (*configuration.warnings, *skipped_code(paths.etc, paths.event_scripts)):
             log.warning("%s", line)
         for line in (*ensure_directories((paths.run,), RUN_MODE), *ensure_directories(paths.databases)):
             log.info("%s", line)

@@ -228,6 +228,22 @@ def test_without_a_daemon_only_the_host_is_checked(make: Cluster, config: Config
     assert json.loads(local.stdout) == {"findings": []}
 
 
+def test_hooks_that_do_not_run_are_named_by_the_check_and_at_the_start(make: Cluster, config: Config) -> None:
+    (daemon,) = make()
+    (daemon.base / "events/legacy").mkdir(parents=True)
+    texts = {"events/legacy/10.interface.script": "#!/bin/sh\n:\n", "rc.local": "add_ip_to_iface() { :; }\n"}
+    for name, text in texts.items():
+        (daemon.base / name).write_text(text)
+        (daemon.base / name).chmod(0o755)
+    done = config(daemon, "check", "--local")
+    assert done.returncode == 0
+    daemon.spawn()
+    daemon.wait_serving()
+    for said in (done.stdout, daemon.log()):
+        assert "10.interface.script' was changed, but does not run" in said
+        assert "rc.local' defines add_ip_to_iface, which does not run" in said
+
+
 def test_a_mistake_in_the_nfs_configuration_is_a_warning(make: Cluster, config: Config) -> None:
     (daemon,) = make()
     script = daemon.base / "events/legacy/60.nfs.script"
