@@ -52,12 +52,13 @@ def update_tickles(event: Event, port: int = 0) -> None:
     hosted = addresses.hosted(event)
     if not hosted:
         return
-    there = _established(hosted, port)
     try:
         with Daemon(configured.paths(event).socket, timeout_s=10.0) as daemon:
             known = set()
             for address in hosted:
                 known.update(daemon.ask(Control.GET_TCP_TICKLE_LIST, SockAddr(address, port)).connections)
+            # In this order: a connection that smbd reports meanwhile must not count as one that has ended.
+            there = _established(hosted, port)
             for connection in there - known:
                 daemon.ask(Control.TCP_ADD_DELAYED_UPDATE, connection)
             for connection in known - there:

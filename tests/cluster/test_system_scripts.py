@@ -144,6 +144,7 @@ _CONNECT = """
 import socket, sys
 with socket.create_connection((sys.argv[1], 4001), 20) as connection:
     print("open")
+    connection.settimeout(None)
     connection.recv(1)
 """
 
@@ -170,6 +171,25 @@ def test_connections_are_tickled_and_ended(nodes: Nodes) -> None:
     check_a_connection_is_tickled_and_ended(nodes, "n2", min(nodes.on_host("n2") & set(ADDRESSES)))
     nodes.cluster.tool("n2", "enable")
     nodes.cluster.wait_healthy()
+
+
+@pytest.mark.long
+def test_a_client_of_any_port_is_woken_after_a_power_loss(nodes: Nodes) -> None:
+    lab, address = nodes.lab, min(nodes.on_host("n2") & set(ADDRESSES))
+    nodes.cluster.tool("n2", "setvar", "TickleUpdateInterval", "1")
+    said = lab.path("c0", "/tmp/said")
+    lab.spawn("n2", [sys.executable, "-u", "-c", _LISTEN], lab.path("n2", "/tmp/heard"))
+    wait_until("it listens", lambda: ":4001" in nodes.sh("n2", "ss -Htln"), timeout_s=LIMIT_S)
+    lab.spawn("c0", [sys.executable, "-u", "-c", _CONNECT, address], said)
+    wait_until(
+        "the other nodes know the connection",
+        lambda: all(
+            ":4001" in nodes.cluster.tool(host, "gettickles", address).stdout for host in ("n0", "n1")
+        ),
+        timeout_s=2 * LIMIT_S,
+    )
+    lab.power_off("n2")
+    wait_until("the client is reset", lambda: "ConnectionResetError" in said.read_text(), timeout_s=LIMIT_S)
 
 
 @pytest.mark.long

@@ -76,6 +76,14 @@ def test_a_node_may_continue_with_some_of_its_interfaces(stand: Interfaces) -> N
     assert stand.event("monitor", CTDB_PARTIALLY_ONLINE_INTERFACES="yes").status == 1
 
 
+def test_a_failed_report_of_connections_leaves_the_node_healthy(stand: Interfaces) -> None:
+    """The host has this address, and no daemon listens."""
+    (stand.base / "public_addresses").write_text("127.0.0.1/8 eth0\n")
+    done = stand.event("monitor")
+    assert done.status == 0
+    assert done.said.startswith("cannot tell the daemon the connections of public addresses: ")
+
+
 def test_a_broken_option_gives_one_clear_line(stand: Interfaces) -> None:
     done = stand.event("monitor", CTDB_PARTIALLY_ONLINE_INTERFACES="some")
     assert done.status == 1
