@@ -334,6 +334,21 @@ def test_moving_one_address_does_not_disturb_another(stage: Stage) -> None:
 
 
 @pytest.mark.long
+def test_a_node_with_an_initiator_is_drained(stage: Stage) -> None:
+    address = ADDRESSES[0]
+    host = stage.wait_served(address)
+    writer = stage.initiator(address)
+    writer.say("fill 200")
+    writer.hear_writes(50)
+    drain = [sys.executable, "-P", "-m", "ctdbpy.cli", "node", "drain", "--wait", "--yes"]
+    said = stage.lab.run(host, drain, timeout_s=4 * LIMIT_S, env={"PYTHONPATH": _ROOT}).stdout
+    assert "has no clients any more" in said
+    writer.hear_again()
+    writer.stop()
+    assert writer.ask("verify") == "done"
+
+
+@pytest.mark.long
 def test_a_killed_daemon_takes_its_tgtds_with_it(stage: Stage) -> None:
     address = ADDRESSES[2]
     host = stage.host_of(address)

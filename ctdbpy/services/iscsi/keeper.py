@@ -202,16 +202,18 @@ class Keeper:
                 rush_until_s = now_s + RUSH_S
             before = serving
             if not daemon.is_behind:
-                # Keep the reports about addresses that have left: their next node needs them.
                 refused = daemon.take_refused()
-                known = {each for each in known - refused if each.dst.host in self._standing}
+                known -= refused
                 now = _connections(sockets, serving) if serving else set()
                 if now - known - refused:
                     rush_until_s = now_s + RUSH_S
                 for each in now - known:
                     daemon.tell_opened(each)
                 for each in known - now:
-                    daemon.tell_closed(each)
+                    if each.dst.host in self._standing:
+                        daemon.tell_closed(each)
+                    else:
+                        daemon.tell_left(each)
                 known = now
             is_rush = now_s < rush_until_s
             self._news.clear()
@@ -255,6 +257,13 @@ class _Daemon(asyncio.Protocol):
         # Daemons before 4.18.11 do not know the first control, and act on the second.
         self._send(Control.TCP_CLIENT_DISCONNECTED, connection)
         self._send(Control.TCP_REMOVE, connection)
+
+    def tell_left(self, connection: Connection) -> None:
+        """Report that a connection has ended because its address has left.
+
+        A drain then waits for it no more, but it stays listed: the address's next node has to tickle it.
+        """
+        self._send(Control.TCP_CLIENT_PASSED, connection)
 
     def _send(self, control: Control, connection: Connection, reqid: int = 0) -> None:
         assert self._transport is not None, "callers check is_behind first"
