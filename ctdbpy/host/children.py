@@ -14,7 +14,7 @@ import select
 import shutil
 import signal
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from ctdbpy.errors import HostError
 from ctdbpy.values import immutable
@@ -97,6 +97,10 @@ class Child:
     async def wait(self) -> Exit:
         """Wait for the child's end, without a time limit. Cancelling the wait does not affect the child."""
         return await asyncio.shield(self._exit)
+
+    def when_ended(self, callback: Callable[[], None]) -> None:
+        """Have the loop call this when the child has been reaped."""
+        self._exit.add_done_callback(lambda _exit: callback())
 
     async def finish(self, timeout_s: float, *, grace_s: float = 1.0) -> Exit:
         """Wait up to `timeout_s` for the end, then end the group. Cancelling kills the group at once."""

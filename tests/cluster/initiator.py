@@ -5,6 +5,7 @@
 has to be the first.
 
 login [USER PASSWORD]   `in PORT`: its own port
+lun NUMBER              uses this LUN from now on, instead of LUN 1: `done` if it is ready
 write LBA COUNT WORD    writes WORD to COUNT blocks from LBA on: `done`
 read LBA COUNT WORD     `done` if these blocks hold WORD, else `differs LBA`
 fill COUNT              writes COUNT blocks again and again: `wrote N` for each tenth that was acknowledged,
@@ -29,7 +30,6 @@ import time
 from typing import Any, Final
 
 BLOCK: Final = 512
-LUN: Final = 1
 #: No limit, as is libiscsi's default: it waits until it is told that its server is gone.
 COMMAND_LIMIT_S: Final = 0
 LOGIN_LIMIT_S: Final = 30.0
@@ -92,12 +92,13 @@ class Failed(Exception):
 
 
 class Session:
-    """A session with one target, LUN 1. `again` makes a new one."""
+    """A session with one target. `again` makes a new one."""
 
     def __init__(self, address: str, target: str, name: str) -> None:
         self._portal = f"[{address}]:3260" if ":" in address else f"{address}:3260"
         self._target = target
         self._name = name
+        self._lun = 1
         self._login: tuple[str, ...] = ()
         self._context: int | None = None
         self._library = _LIBRARY
@@ -150,6 +151,10 @@ class Session:
             self._library.iscsi_destroy_context(ctypes.c_void_p(self._context))
             self._context = None
 
+    def choose(self, lun: int) -> None:
+        self._lun = lun
+        self._do("testunitready")
+
     def write(self, lba: int, data: bytes) -> None:
         self._do("write16", ctypes.c_uint64(lba), data, len(data), BLOCK, 0, 0, 0, 0, 0)
 
@@ -178,7 +183,7 @@ class Session:
         # A unit attention reports an earlier event, and the command was not done: send it again.
         for _ in range(8):
             task = getattr(self._library, f"iscsi_{call}_sync")(
-                ctypes.c_void_p(self._context), LUN, *arguments
+                ctypes.c_void_p(self._context), self._lun, *arguments
             )
             if not task:
                 raise Failed(self._error())
@@ -261,6 +266,9 @@ def obey(session: Session, filling: Filling, words: list[str]) -> None:
         case ["login", *login]:
             session.login(*login)
             say(f"in {session.port}")
+        case ["lun", number]:
+            session.choose(int(number))
+            say("done")
         case ["write", lba, count, word]:
             session.write(int(lba), pattern(word, int(count)))
             say("done")

@@ -342,7 +342,7 @@ def test_a_node_with_an_initiator_is_drained(stage: Stage) -> None:
     writer.hear_writes(50)
     drain = [sys.executable, "-P", "-m", "ctdbpy.cli", "node", "drain", "--wait", "--yes"]
     said = stage.lab.run(host, drain, timeout_s=4 * LIMIT_S, env={"PYTHONPATH": _ROOT}).stdout
-    assert "has no clients any more" in said
+    assert said == f"node {host[1:]} is out of service\n"
     writer.hear_again()
     writer.stop()
     assert writer.ask("verify") == "done"
@@ -443,3 +443,29 @@ def test_reservations_are_lost_in_a_move_and_initiators_are_told(
     assert "attention 0x2900" in initiator.heard, "the initiator was told"
     stage.cluster.tool(host, "enable")
     stage.settle()
+
+
+@pytest.mark.long
+def test_adding_a_lun_keeps_sessions_and_reservations(stage: Stage) -> None:
+    stage.declare(shared=True)
+    stage.cluster.tool("n0", "ipreallocate")
+    address = ADDRESSES[-1]
+    host = stage.wait_served(address)
+    owner, other = stage.initiator(address), stage.initiator(address, "iqn.2026-11.com.example:another")
+    assert owner.ask("reserve") == "done"
+    conflict = other.ask("write 0 1 other")
+    assert conflict.startswith("failed status 24"), "RESERVATION CONFLICT"
+    stage.disk("added").write_bytes(bytes(DISK_BYTES))
+    with stage.lab.path("n0", "/cluster/iscsi.yaml").open("a", encoding="utf-8") as file:
+        file.write("  - number: 2\n    file: /cluster/disks/added\n")
+    stage.cluster.tool("n0", "ipreallocate")
+    wait_until("the new LUN is served", lambda: owner.ask("lun 2") == "done", timeout_s=LIMIT_S)
+    assert owner.ask("write 0 1 new") == "done"
+    assert stage.disk("added").read_bytes().startswith(b"new")
+    assert other.ask("write 0 1 other") == conflict
+    assert owner.ask("lun 1") == "done"
+    assert owner.ask("keys") == "keys 1"
+    assert owner.again == other.again == []
+    stage.cluster.tool(host, "event", "run", "30", "legacy", "monitor")
+    stage.cluster.tool(host, "disable")
+    stage.wait_served(address, but=host)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _UPSTREAM: Final = "CTDB_START_ISCSI_SCRIPTS"
 #: After this many failures in a row of a tgtd, `monitor` fails.
 FAILURES_MAX: Final = 3
-#: Limit for the keeper's order `load`, which ends the tgtds of all changed addresses, one after the other.
+#: Limit for the keeper's order `load`, which may end the tgtds of changed addresses, one after the other.
 LOAD_LIMIT_S: Final = 20.0
 _UNKNOWN: Final = {"phase": "unknown", "standing": False}
 
@@ -78,7 +78,7 @@ def _release(event: Event) -> None:
 
 
 def _reallocated(event: Event) -> None:
-    """Serve the targets as the file declares them now. Only addresses with changed targets are interrupted.
+    """Serve the targets as the file declares them now. Additions interrupt no address.
 
     A wrong file does not make the takeover run fail. The targets declared before are then still served.
     """
@@ -193,14 +193,18 @@ def _check_post(
                     f"cannot serve '{address}' reliably: its tgtd failed {post['failures']} times in a row"
                 )
             health.discover(address, PORT, timeout_s=limit_s)
-            for file in (lun.file for target in targets for lun in target.luns):
-                _check_lock(address, file, post["pid"])
+            if post["reason"]:
+                event.warnings.append(post["reason"])  # A new LUN could not be added yet.
+            # Keepers of earlier releases report no lockers: their tgtd has all locks.
+            files = (lun.file for target in targets for lun in target.luns)
+            for file, pid in post.get("lockers", dict.fromkeys(files, post["pid"])).items():
+                _check_lock(address, file, pid)
         case _:
             pass  # it starts for the first time, or has no targets
 
 
 def _check_lock(address: str, file: str, pid: int) -> None:
-    """Check that the tgtd still has the lock on a backing file. Raises ServiceError.
+    """Check that the tgtd, or its locker, still has the lock on a backing file. Raises ServiceError.
 
     Some file systems report a number below 0 instead of the process id. Then any lock counts.
     """

@@ -11,12 +11,13 @@ DIRECTORY holds declared.json (the targets to serve), keeper (a file that the ru
 
 The control socket takes one line, and answers with one line of JSON:
 
-load              read declared.json again. Only changed addresses are interrupted. All addresses on this node
-                  are served, even those that were released.
+load              read declared.json again. An address is interrupted only if more has changed than additions.
+                  All addresses on this node are served, even those that were released.
 take ADDRESS      serve the address as soon as it is on this node, although it was released
 release ADDRESS   end the address's tgtd, and answer when it has ended. It is served again after `take` or
                   `load`, or when it leaves this node and comes back.
-status            every address: phase, reason, failures in a row, process, and whether it is on this node
+status            every address: phase, reason, failures in a row, process, whether it is on this node, and
+                  the process that locks each of its files
 """
 
 from __future__ import annotations
@@ -108,9 +109,10 @@ class Keeper:
             await self._serve_declared(Declaration.from_json(text).by_address())
 
     async def _serve_declared(self, declared: Mapping[str, tuple[Target, ...]]) -> None:
-        changed = [address for address, post in self._posts.items() if declared.get(address) != post.targets]
-        for address in changed:
-            await self._close(address)
+        for address, post in list(self._posts.items()):
+            targets = declared.get(address, ())
+            if not post.extend(targets) and targets != post.targets:
+                await self._close(address)
         for address, targets in declared.items():
             if address not in self._posts:
                 post = Post(self._directory, address, targets, self._children, self._heard)
@@ -181,6 +183,7 @@ class Keeper:
             "failure": post.failure,
             "standing": post.address in self._standing,
             "pid": post.pid,
+            "lockers": post.lockers,
         }
 
     def _heard(self, text: str) -> None:

@@ -9,6 +9,9 @@ An fcntl lock belongs to the process and survives exec, so tgtd itself then hold
 when its last thread has ended, even if that thread hangs in a write. The backing files themselves are locked,
 and not separate lock files, so that another path to the same file leads to the same lock.
 
+No process can give a lock to a tgtd that already runs. So for files that are added later, REQUEST has tgtd (a
+pidfd) instead of note and argv. This process, a *locker*, then holds the locks until that tgtd has ended.
+
 Lines on the report: `waiting PATH`, then `locked`. Or `failed REASON`, and the process ends with status 1.
 """
 
@@ -17,6 +20,8 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import select
+import signal
 import stat
 import sys
 
@@ -30,26 +35,40 @@ class Refused(Exception):
 
 
 def main() -> None:
-    """Lock the files of the request, then run its program in this process."""
+    """Lock the files of the request. Then run its program in this process, or wait for its tgtd to end."""
     request = json.loads(sys.argv[1])
     report = request["report"]
     try:
+        if "tgtd" in request:
+            _lock_all(request["files"], report)
+            # The keeper's death sends SIGTERM, and the tgtd may still write after that.
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)
+            _say(report, "locked")
+            # Not select(): the keeper of many addresses may pass a descriptor above its limit.
+            poll = select.poll()
+            poll.register(request["tgtd"], select.POLLIN)
+            poll.poll()
+            return
         _lock_note(request["note"])
-        seen: dict[tuple[int, int], str] = {}
-        for path in sorted(request["files"]):
-            status = os.fstat(lock(path, report))
-            look(path, status)
-            other = seen.setdefault((status.st_dev, status.st_ino), path)
-            if other != path:
-                raise Refused(f"cannot serve '{path}': it is the same file as '{other}'; a file is one LUN")
+        _lock_all(request["files"], report)
         _say(report, "locked")
         os.set_inheritable(report, False)
         os.execvp(request["argv"][0], request["argv"])
     except Refused as refused:
         _say(report, f"failed {refused}")
     except OSError as error:
-        _say(report, f"failed cannot start '{request['argv'][0]}': {error.strerror}")
+        _say(report, f"failed cannot start 'tgtd': {error.strerror}")
     sys.exit(1)
+
+
+def _lock_all(files: list[str], report: int) -> None:
+    seen: dict[tuple[int, int], str] = {}
+    for path in sorted(files):
+        status = os.fstat(lock(path, report))
+        look(path, status)
+        other = seen.setdefault((status.st_dev, status.st_ino), path)
+        if other != path:
+            raise Refused(f"cannot serve '{path}': it is the same file as '{other}'; a file is one LUN")
 
 
 def lock(path: str, report: int) -> int:

@@ -7,11 +7,12 @@ import asyncio
 import enum
 import json
 import os
+import signal
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from ctdbpy.config.iscsi_targets import Target
 from ctdbpy.errors import HostError, ServiceError
@@ -62,6 +63,14 @@ class Post:
         self.reason = ""
         #: Why the last tgtd ended by itself, or could not begin to serve.
         self.failure = ""
+        #: By backing file of the running tgtd: the process that has it locked.
+        self.lockers: dict[str, int] = {}
+        #: The targets that the running tgtd has been given.
+        self._configured = targets
+        self._is_extended = False
+        #: Lockers are apart from the keeper's other children: they must not be ended before their tgtd.
+        self._locker_children = Children()
+        self._waiting_locker: Child | None = None
         self._failures = 0
         self._served_s = 0.0
         self.note = directory / f"{address}.note"
@@ -103,6 +112,20 @@ class Post:
                 self._child.kill()
         self._changed.set()
 
+    def extend(self, targets: tuple[Target, ...]) -> bool:
+        """Have the running tgtd serve these targets, if they only add to its own. Returns whether they do.
+
+        Its sessions and reservations stay. An addition that has failed is tried again.
+        """
+        if self.phase is not Phase.SERVING or stgt.additions(self.address, self._configured, targets) is None:
+            return False
+        self.targets = targets
+        self._is_extended = True
+        if self._waiting_locker is not None:
+            self._waiting_locker.kill()
+        self._changed.set()
+        return True
+
     async def ended(self) -> None:
         """Wait until this post has no tgtd."""
         while self._child is not None:
@@ -135,16 +158,26 @@ class Post:
     async def _serve(self) -> None:
         """Start a tgtd and wait until it ends. Raises ServiceError or HostError in any case."""
         self._enter(Phase.STARTING)
-        child, report = self._launch()
+        self._configured = self.targets
+        files = _files(self.targets)
+        request = {"note": str(self.note), "files": files, "argv": stgt.DAEMON}
+        child, report = self._launch(self._children, request, signal.SIGKILL)
         self._child = child
+        child.when_ended(self._changed.set)
         try:
-            await self._locks(report)
+            await self._locks(report, Phase.WAITING)
+            self._enter(Phase.STARTING)
+            self.lockers = dict.fromkeys(files, child.pid)
             await self._until_it_listens(child)
             for argv in stgt.configure(self.address, self.targets):
                 await self._tell(argv)
             self._enter(Phase.SERVING)
             self._served_s = time.monotonic()
-            await child.wait()
+            while child.is_running:
+                if self._is_extended:
+                    await self._add(child)
+                else:
+                    await self._change()
             self._failures = self.failures
             raise ServiceError(
                 f"cannot serve '{self.address}' without a break: its tgtd ended{_last_words(child)}"
@@ -157,20 +190,62 @@ class Post:
                 await child.end(grace_s=0.0)
             finally:
                 self._child = None
+                self.lockers = {}
                 self._changed.set()
 
-    def _launch(self) -> tuple[Child, int]:
+    async def _add(self, tgtd: Child) -> None:
+        """Give the running tgtd what `extend` has added. Raises ServiceError or HostError if tgtadm fails."""
+        self._is_extended = False
+        targets = self.targets
+        files = [file for file in _files(targets) if file not in self.lockers]
+        if files and not await self._lock_for(tgtd, files):
+            return
+        commands = stgt.additions(self.address, self._configured, targets)
+        assert commands is not None, "`extend` has checked that"
+        self._configured = targets
+        for argv in commands:
+            await self._tell(argv)
+        self._enter(Phase.SERVING)
+
+    async def _lock_for(self, tgtd: Child, files: list[str]) -> bool:
+        """Start a locker for these files, and return whether it has them. The tgtd serves on meanwhile."""
+        pidfd = os.pidfd_open(tgtd.pid)
+        try:
+            request = {"files": files, "tgtd": pidfd}
+            locker, report = self._launch(self._locker_children, request, signal.SIGTERM, pidfd)
+        finally:
+            os.close(pidfd)
+        tgtd.when_ended(locker.kill)
+        self._waiting_locker = locker
+        try:
+            await self._locks(report, Phase.SERVING)
+        except ServiceError as error:
+            if tgtd.is_running and not self._is_extended:
+                self._enter(Phase.SERVING, f"{error}; the other LUNs are served")
+            return False
+        finally:
+            self._waiting_locker = None
+        if self._is_extended:
+            return False  # `extend` has killed the locker.
+        locker.when_ended(tgtd.kill)
+        self.lockers |= dict.fromkeys(files, locker.pid)
+        return True
+
+    def _launch(
+        self, children: Children, request: dict[str, Any], death_signal: signal.Signals, *fds: int
+    ) -> tuple[Child, int]:
+        """Start `launch`. Returns its process and the descriptor of its report."""
         reading, writing = os.pipe()
-        request = {
-            "note": str(self.note),
-            "report": writing,
-            "files": [lun.file for target in self.targets for lun in target.luns],
-            "argv": stgt.DAEMON,
-        }
-        argv = (sys.executable, "-I", "-S", launch.__file__, json.dumps(request))
+        argv = (sys.executable, "-I", "-S", launch.__file__, json.dumps({**request, "report": writing}))
         try:
             environ = {**os.environ, stgt.SOCKET_VARIABLE: str(self._socket)}
-            child = self._children.spawn(argv, environ=environ, collect_output=True, pass_fds=(writing,))
+            child = children.spawn(
+                argv,
+                environ=environ,
+                death_signal=death_signal,
+                collect_output=True,
+                pass_fds=(writing, *fds),
+            )
         except HostError:
             os.close(reading)
             raise
@@ -178,8 +253,11 @@ class Post:
             os.close(writing)
         return child, reading
 
-    async def _locks(self, report: int) -> None:
-        """Read the reports of `launch` until all files are locked. Raises ServiceError."""
+    async def _locks(self, report: int, waiting: Phase) -> None:
+        """Read the reports of `launch` until all files are locked. Raises ServiceError.
+
+        waiting: the phase while another process has a file.
+        """
         reader = asyncio.StreamReader()
         pipe = os.fdopen(report, "rb", buffering=0)
         loop = asyncio.get_running_loop()
@@ -190,11 +268,10 @@ class Post:
                 match word:
                     case "waiting":
                         self._enter(
-                            Phase.WAITING,
+                            waiting,
                             f"'{self.address}' waits for '{rest}': another process still has it locked",
                         )
                     case "locked":
-                        self._enter(Phase.STARTING)
                         return
                     case _:
                         raise ServiceError(rest)
@@ -260,6 +337,10 @@ class Post:
     async def _change(self) -> None:
         self._changed.clear()
         await self._changed.wait()
+
+
+def _files(targets: tuple[Target, ...]) -> list[str]:
+    return [lun.file for target in targets for lun in target.luns]
 
 
 def _retry_s(failures: int) -> float:

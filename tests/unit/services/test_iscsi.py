@@ -17,14 +17,16 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from ctdbpy.config.iscsi_targets import parse
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.children import Children
 from ctdbpy.lab import waiting
-from ctdbpy.services.iscsi import events, health, launch, orders
+from ctdbpy.services.iscsi import events, health, launch, orders, stgt
 from ctdbpy.services.iscsi.posts import Post
 from ctdbpy.wire import packets
 from tests.unit.services.stand import Ended, Stand
@@ -378,6 +380,83 @@ def test_only_changed_targets_are_restarted(iscsi: Iscsi) -> None:
     iscsi.file.unlink()
     assert iscsi.run("ipreallocated") == Ended(0, "")
     assert (iscsi.keeper, iscsi.tgtd) == (0, 0)
+
+
+def add_a_disk(iscsi: Iscsi, size: int = 4096) -> Path:
+    """Declare a second LUN. The next `ipreallocated` applies that."""
+    second = iscsi.disk.with_name("second")
+    second.write_bytes(bytes(size))
+    iscsi.declare(TARGETS + f"  - number: 2\n    file: {second}\n")
+    return second
+
+
+def wait_added(iscsi: Iscsi) -> None:
+    wait_until("tgtd has the LUN", lambda: any("--lun 2 --params" in each for each in iscsi.stand.calls()))
+
+
+def test_an_added_disk_is_locked_for_as_long_as_the_running_tgtd_lives(iscsi: Iscsi) -> None:
+    iscsi.start()
+    tgtd, second = iscsi.tgtd, add_a_disk(iscsi)
+    assert iscsi.run("ipreallocated") == Ended(0, "")
+    wait_added(iscsi)
+    assert iscsi.tgtd == tgtd
+    locker = orders.holder(second)
+    assert locker not in (0, tgtd, iscsi.keeper)
+    os.kill(locker, signal.SIGKILL)
+    wait_until("a new tgtd has both disks", lambda: orders.holder(second) == iscsi.tgtd not in (0, tgtd))
+
+
+def test_a_locker_outlives_the_keeper_and_ends_with_its_tgtd(iscsi: Iscsi) -> None:
+    """This tgtd survives the keeper, like one that hangs in a write."""
+    iscsi.stand.program("tgtd", "exec setpriv --pdeathsig clear sleep 600")
+    iscsi.start()
+    second = add_a_disk(iscsi)
+    iscsi.run("ipreallocated")
+    wait_added(iscsi)
+    locker = orders.holder(second)
+    orders.kill(iscsi.state / "keeper", "the keeper")
+    # The kernel has sent the signal by now, so a locker that it ended could not be stopped any more.
+    os.kill(locker, signal.SIGSTOP)
+    wait_until("the locker is stopped", lambda: ") T " in Path(f"/proc/{locker}/stat").read_text())
+    os.kill(locker, signal.SIGCONT)
+    assert orders.holder(second) == locker != 0
+    events._end_everything(iscsi.state)
+    wait_until("the disk is free", lambda: orders.holder(second) == 0)
+
+
+def test_a_disk_that_cannot_be_added_yet_does_not_disturb_the_others(iscsi: Iscsi) -> None:
+    def is_reported(text: str) -> bool:
+        return text in orders.ask(iscsi.state, "status")[ADDRESS]["reason"]
+
+    iscsi.start()
+    tgtd, second = iscsi.tgtd, add_a_disk(iscsi, size=100)
+    iscsi.run("ipreallocated")
+    wait_until("it is refused", lambda: is_reported("are not whole blocks"))
+    second.write_bytes(bytes(4096))
+    with _held(second):
+        iscsi.run("ipreallocated")
+        wait_until("it waits", lambda: is_reported(f"waits for '{second}'"))
+        assert not [each for each in iscsi.stand.calls() if "--lun 2" in each]
+    wait_added(iscsi)
+    wait_until("nothing is reported", lambda: not is_reported("'"))
+    assert iscsi.tgtd == tgtd
+
+
+@pytest.mark.parametrize(
+    ("change", "is_addition"),
+    [
+        ({}, True),
+        ({"initiators": ("iqn.2026-11.com.example:host", "192.0.2.7")}, True),
+        ({"initiators": ("192.0.2.7",)}, False),
+        ({"user": "anna", "password": "twelve-signs"}, False),
+        ({"luns": ()}, False),
+    ],
+)
+def test_a_change_that_takes_access_away_needs_a_restart(
+    change: dict[str, object], is_addition: bool
+) -> None:
+    (served,) = parse(TARGETS.format(disk="/disk"), "here").targets
+    assert (stgt.additions(ADDRESS, [served], [replace(served, **change)]) is not None) == is_addition
 
 
 def test_a_failed_setup_of_a_tgtd_is_reported(iscsi: Iscsi) -> None:
