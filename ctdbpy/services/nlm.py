@@ -231,6 +231,10 @@ class _Node:
         if there.get("forwarding") != part or not nlm_forwarding.is_applied():
             nlm_forwarding.apply(wanted)
             self._say(str(wanted))
+        elif nlm_forwarding.route(wanted):
+            self._say(
+                "another program has removed routing rules or routes of lock traffic; they are restored"
+            )
         self._write("part", {"forwarding": part, "epoch": None if lock_node is None else lock_node.epoch})
 
     def _public(self) -> tuple[str, ...]:

@@ -72,12 +72,19 @@ class Forwarding:
 def apply(wanted: Forwarding) -> None:
     """Load the rules and routes, then make the kernel forget earlier connections. Raises ServiceError."""
     _check(wanted)
-    if wanted.lock_node is not None:
-        _prepare_kernel()
-    if wanted.lock_node == wanted.pnn:
-        _route_answers(wanted)
+    route(wanted)
     replace_rules(wanted)
     forget_connections(wanted.ports)
+
+
+def route(wanted: Forwarding) -> bool:
+    """Set up the kernel's routing, and leave connections alone. Raises ServiceError.
+
+    Returns True if a routing rule or a route was missing. Network managers remove those of other programs.
+    """
+    if wanted.lock_node is not None:
+        _prepare_kernel()
+    return wanted.lock_node == wanted.pnn and _route_answers(wanted)
 
 
 def replace_rules(wanted: Forwarding) -> None:
@@ -244,20 +251,31 @@ def _write(path: Path, value: str) -> None:
         raise ServiceError(f"cannot set '{path}' to {value}: {error.strerror}") from None
 
 
-def _route_answers(wanted: Forwarding) -> None:
-    """Route packets with a forwarder's mark through that forwarder: they answer what it has forwarded."""
-    asked = commands.run(["ip", "-j", "rule", "show"], timeout_s=_LIMIT_S).output
-    there = {rule.get("fwmark") for rule in json.loads(asked or "[]")}
+def _route_answers(wanted: Forwarding) -> bool:
+    """Route packets with a forwarder's mark through that forwarder: they answer what it has forwarded.
+
+    Returns True if something had to be added.
+    """
+    marks = {(rule.get("fwmark"), rule.get("table")) for rule in _show("rule", "show")}
+    defaults = _show("route", "show", "default", "table", "all")
+    gateways = {(each.get("gateway"), each.get("table")) for each in defaults}
     lines = []
     for pnn, address in wanted.nodes.items():
         if pnn == wanted.pnn:
             continue
-        mark, table = hex(_mark(pnn)), TABLE_BASE + pnn
-        if mark not in there:
+        mark, table = hex(_mark(pnn)), str(TABLE_BASE + pnn)
+        if (mark, table) not in marks:
             lines.append(f"rule add pref {RULE_PREFERENCE} fwmark {mark} lookup {table}")
-        lines.append(f"route replace default via {address} table {table}")
+        if (address, table) not in gateways:
+            lines.append(f"route replace default via {address} table {table}")
     if lines:
         commands.run(["ip", "-batch", "-"], timeout_s=_LIMIT_S, input="\n".join(lines) + "\n")
+    return bool(lines)
+
+
+def _show(*words: str) -> list[dict[str, Any]]:
+    said = commands.run(["ip", "-4", "-json", "-Numeric", *words], timeout_s=_LIMIT_S).output
+    return list(json.loads(said or "[]"))
 
 
 def _number(pnn: int) -> int:

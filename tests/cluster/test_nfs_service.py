@@ -204,6 +204,21 @@ def test_a_kernels_client_of_nfsv4_keeps_its_lock_when_its_address_moves(nfs: Nf
 
 
 @pytest.mark.long
+def test_routing_rules_and_routes_that_were_removed_are_restored(nfs: NfsCluster, held: Held) -> None:
+    def routing() -> list[str]:
+        said = nfs.lab.shell(held.lock_node, "ip rule; ip route show table all")
+        return sorted(line for line in said.splitlines() if " 459900" in line)
+
+    before = routing()
+    assert len(before) == 4
+    for line in ("ip rule del pref 9000", f"ip route flush table 4599000{held.b[1:]}"):
+        nfs.lab.shell(held.lock_node, line)
+        wait_until("they are back", lambda: routing() == before, timeout_s=LIMIT_S, pause_s=0.5)
+    held.obtain(RANGE[0] + RANGE[1], 1)
+    assert nfs.log(held.lock_node).count("they are restored") <= 2
+
+
+@pytest.mark.long
 def test_a_lock_manager_at_another_port_is_reported(nfs: NfsCluster, held: Held) -> None:
     script = "/etc/ctdb/events/legacy/61.nlm-forward.script"
     other = {"CTDB_BASE": "/etc/ctdb", "CTDB_NFS_LOCK_PORT": "600"}
