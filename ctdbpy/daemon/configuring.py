@@ -37,6 +37,7 @@ from ctdbpy.config.secrets import file_mode, open_to_all
 from ctdbpy.config.upstream_files import private_problems
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.quorum import Quorum
+from ctdbpy.daemon.known_addresses import KnownAddresses
 from ctdbpy.daemon.previous_file import PreviousFile
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.addresses import primary_name
@@ -83,6 +84,7 @@ class ConfigurationFiles:
         self._on_link_security = on_link_security
         self._links = links
         self._nodes = running.nodes
+        self._addresses = KnownAddresses(running, pnn)
         #: Each `look` runs in its own thread, but only one at a time may store a file.
         self._storing = threading.Lock()
         self._known: tuple[tuple[int, ...], Configuration] | None = None
@@ -111,12 +113,11 @@ class ConfigurationFiles:
         """Return this node's public addresses from the files as they are now. Raises ConfigError."""
         found = self._cluster()
         self._used = None if found is None else found.cluster
-        if found is not None:
-            return core_public(found.public_addresses)
-        addresses = load_public_addresses(self._paths.public_addresses)
-        problems = private_problems(self._nodes, addresses, self._paths.public_addresses)
-        if problems:
+        path = self._paths.public_addresses
+        addresses = load_public_addresses(path) if found is None else found.public_addresses
+        if found is None and (problems := private_problems(self._nodes, addresses, path)):
             raise ConfigError("\n".join(problems))
+        self._addresses.add(addresses)
         return core_public(addresses)
 
     def home_nodes(self) -> tuple[tuple[str, int], ...]:

@@ -54,6 +54,7 @@ from ctdbpy.daemon.forks import Forks
 from ctdbpy.daemon.guard import Guard
 from ctdbpy.daemon.history_file import HistoryFile
 from ctdbpy.daemon.key_file import KeyFile
+from ctdbpy.daemon.known_addresses import KnownAddresses
 from ctdbpy.daemon.locks import LockWaiters
 from ctdbpy.daemon.long_waits import LongWaits
 from ctdbpy.daemon.node_host import NodeHost
@@ -205,6 +206,7 @@ def _run(
             addresses, configuration.port, configuration.settings.node_address, host_has
         )
         stack.callback(node_listener.close)
+        KnownAddresses(configuration, pnn).begin()
     except (HostError, StoreError) as error:
         log.error("%s", error)
         sys.stderr.write(f"{error}\n")

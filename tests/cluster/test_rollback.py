@@ -139,3 +139,19 @@ def test_a_daemon_that_dies_during_a_trial_starts_with_the_previous_file(cluster
     cluster.wait_healthy()
     wait_as_before(cluster)
     assert "the daemon ended before it was confirmed" in cluster.log("n0").read_text()
+
+
+def test_a_daemon_does_not_start_with_its_hosts_own_address_as_a_public_one(cluster: Cluster) -> None:
+    lab = cluster.lab
+    own = lab.address("n1", "public")
+    cluster.stop("n1")
+    lab.path("n1", FILE).write_text(GOOD.replace(PUBLIC, own))
+    refused = cluster.start_second("n1")
+    assert refused.returncode == 1 and f"'{own}' is an address of this host itself" in refused.stderr
+    assert f"{own}/" in lab.shell("n1", "ip -br address show pub0")
+    # What an earlier daemon may have left is still removed.
+    lab.path("n1", FILE).write_text(GOOD)
+    lab.shell("n1", f"ip address add {PUBLIC}/24 dev spare0")
+    cluster.start("n1")
+    lab.wait_for("n1", f"! ip address show spare0 | grep -q {PUBLIC}", timeout_s=LIMIT_S)
+    wait_as_before(cluster)
