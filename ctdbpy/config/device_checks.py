@@ -14,8 +14,8 @@ from ctdbpy.config.cluster_file import ClusterFile, ClusterNode
 from ctdbpy.config.fence_devices import FenceDevice, Kind
 
 _PORTS: Final = {Kind.IPMI: "623", Kind.SNMP: "161"}
-#: Options by which an agent is told which machine to switch. Without them it goes by the node's name.
-_PLUGS: Final = frozenset({"plug", "port", "uuid"})
+#: Options by which an agent is told which machine to switch. Without them it is told the node's address.
+_PLUGS: Final = frozenset({"nodename", "plug", "port", "uuid"})
 #: Agents for the controller of one host. They switch that host, whatever name they get.
 _CONTROLLERS: Final = re.compile(
     r"fence_(ipmilan(plus)?|idrac|ilo\d?(_ssh|_mp)?|imm|redfish|amt(_ws)?|rs[ab])"
