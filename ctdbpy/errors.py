@@ -8,6 +8,7 @@
     ├── HostError          the machine refused: socket, process, address, privilege
     ├── ClientError        the daemon refused a request, or cannot be reached
     ├── ServiceError       a service is not well, or an event script cannot do what an event asks
+    │   └── CheckError     the script's own options, files or tools are at fault, not the service
     └── LabError           the cluster of namespaces could not be built or driven
 
 Messages read `cannot <verb> <what>: <reason>`, with values quoted.
@@ -49,6 +50,10 @@ class ClientError(CtdbpyError):
 
 class ServiceError(CtdbpyError):
     """A service is not well, or cannot be started, stopped or moved; the message is the event's one line."""
+
+
+class CheckError(ServiceError):
+    """An event script cannot use its own options, files or tools. That says nothing about the service."""
 
 
 class LabError(CtdbpyError):

@@ -84,9 +84,8 @@ def mount_of(path: str, mounts: Path = MOUNTS) -> Mount | None:
     Follows symbolic links. Stops at the first file system that other hosts may serve, because access to it
     could hang.
     """
-    try:
-        found = _mounts(mounts.read_text(encoding="utf-8", errors="surrogateescape"))
-    except OSError:
+    found = table(mounts)
+    if not found:
         return None
     mount = found.get("/")
     here = ""
@@ -96,7 +95,7 @@ def mount_of(path: str, mounts: Path = MOUNTS) -> Mount | None:
         part = ahead.popleft()
         if part == "..":
             here = here.rpartition("/")[0]
-            mount = _above(here, found)
+            mount = above(here, found)
             continue
         below = f"{here}/{part}"
         if below in found:
@@ -119,30 +118,46 @@ def mount_of(path: str, mounts: Path = MOUNTS) -> Mount | None:
 
 def cluster_mounts(mounts: Path = MOUNTS) -> list[str]:
     """Directories on which a cluster file system is mounted. NFS and the like do not count."""
-    try:
-        found = _mounts(mounts.read_text(encoding="utf-8", errors="surrogateescape"))
-    except OSError:
-        return []
+    found = table(mounts)
     return [place for place, mount in found.items() if mount.kind.removeprefix("fuse.") in _OF_CLUSTERS]
 
 
 def mounts_of(kind: str, mounts: Path = MOUNTS) -> list[Mount]:
     """All mounted file systems of this kind."""
+    return [mount for mount in table(mounts).values() if mount.kind == kind]
+
+
+def table(mounts: Path = MOUNTS) -> dict[str, Mount]:
+    """All visible mounts by directory; none if they are unknown."""
     try:
-        found = _mounts(mounts.read_text(encoding="utf-8", errors="surrogateescape"))
+        return _mounts(mounts.read_text(encoding="utf-8", errors="surrogateescape"))
+    except OSError:
+        return {}
+
+
+def at_boot(fstab: Path) -> list[str]:
+    """The directories on which this file, in the format of fstab(5), mounts something at boot."""
+    try:
+        lines = fstab.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
     except OSError:
         return []
-    return [mount for mount in found.values() if mount.kind == kind]
+    rows = (line.split() for line in lines if not line.lstrip().startswith("#"))
+    return [
+        _plain(row[1])
+        for row in rows
+        if len(row) > 2 and row[1].startswith("/") and "noauto" not in "".join(row[3:4]).split(",")
+    ]
+
+
+def above(path: str, mounts: Mapping[str, Mount]) -> Mount | None:
+    """The mount that has this path, which must not lead through symbolic links."""
+    while path and path not in mounts:
+        path = path.rpartition("/")[0]
+    return mounts.get(path or "/")
 
 
 def _parts(path: str) -> list[str]:
     return [part for part in path.split("/") if part not in ("", ".")]
-
-
-def _above(path: str, mounts: Mapping[str, Mount]) -> Mount | None:
-    while path and path not in mounts:
-        path = path.rpartition("/")[0]
-    return mounts.get(path or "/")
 
 
 def _mounts(text: str) -> dict[str, Mount]:

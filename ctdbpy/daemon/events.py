@@ -68,7 +68,7 @@ class Outcome:
 
     status: 0, ENOEXEC (a script failed), ETIMEDOUT, ECANCELED, or the errno that kept all scripts from
     running. ENOENT means that this component has no directory of scripts. text: the reason; with status 0,
-    the enabled scripts that were left out, and why. is_empty: no script is enabled.
+    the scripts' troubles, and those that were left out. is_empty: no script is enabled.
     """
 
     status: int
@@ -272,7 +272,8 @@ class EventRunner:
             outcome = _outcome(order, summary, scripts_run.ends)
             if outcome.status == 0 and order.event == MONITOR:
                 is_empty = all(end.result == -errno.ENOEXEC for end in scripts_run.ends)
-                outcome = Outcome(0, component.starts.troubles, is_empty)
+                troubles = [component.starts.troubles, *(t for end in scripts_run.ends for t in end.troubles)]
+                outcome = Outcome(0, "; ".join(filter(None, troubles)), is_empty)
         finally:
             for child in scripts_run.hung:
                 self._spawn(f"end hung event {order.event}", self._end_hung(order.event, child))

@@ -27,6 +27,9 @@ SCRIPTS_MAX: Final = 200
 #: A reason quotes at most this many characters of a script's output.
 SAID_MAX: Final = 200
 
+#: A `monitor` script that succeeds begins a line with this to have `ctdbctl status` show the line.
+TROUBLE: Final = "TROUBLE: "
+
 #: Used instead of a script's name, it stands for all scripts.
 EVERY_SCRIPT: Final = "all"
 
@@ -71,6 +74,13 @@ class ScriptEnd:
     @property
     def has_failed(self) -> bool:
         return self.result not in (0, -errno.ENOEXEC)
+
+    @property
+    def troubles(self) -> list[str]:
+        """The lines that the script has marked with TROUBLE, each with the script's name."""
+        lines = self.output.decode(errors="replace").splitlines()
+        marked = (line.removeprefix(TROUBLE) for line in lines if line.startswith(TROUBLE))
+        return [f"{self.name}: {last_words(line)}" for line in marked]
 
     def __str__(self) -> str:
         said = last_words(self.output.decode(errors="replace"))

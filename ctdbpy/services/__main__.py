@@ -11,9 +11,17 @@ import importlib
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services import checks
 from ctdbpy.services.event import SERVICES, Event
+
+#: The `monitor` of these services is a health check. The others also configure the node there, so that their
+#: own errors are faults.
+_CHECKED: Final = ("dcerpcd", "multipath", "netbios", "nfs", "samba", "system", "winbind")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -23,16 +31,27 @@ def main(argv: Sequence[str] | None = None) -> int:
         print(f"usage: ctdbpy.services {{{','.join(SERVICES)}}} EVENT [ARGUMENTS]")
         return 1
     name, event, *arguments = words
-    module = importlib.import_module(SERVICES[name])
     happened = Event.from_environment(event, arguments, os.environ)
+    happened = replace(happened, announce=lambda line: print(line, flush=True))
     failure: CtdbpyError | None = None
     try:
-        module.run(happened)
+        with ExitStack() as stack:
+            if event == "monitor" and name in _CHECKED:
+                stack.enter_context(checks.checking(happened))
+                # An earlier event may hang, for example in a configuration file on the cluster file system.
+                with (
+                    checks.checking(happened),
+                    checks.waiting(happened, lambda: "an earlier check that hangs"),
+                ):
+                    stack.enter_context(checks.locked(happened.keep("monitor") / name))
+            importlib.import_module(SERVICES[name]).run(happened)
     except CtdbpyError as error:
         failure = error
     except OSError as error:
         failure = ServiceError(f"cannot do what '{event}' asks of '{name}': {error}")
-    for line in (*happened.answers, *happened.warnings, *([failure] if failure else [])):
+    # The word is TROUBLE of host/scripts.py, whose import would cost each event that of asyncio.
+    troubles = (f"TROUBLE: {' '.join(each.split())}" for each in dict.fromkeys(happened.troubles))
+    for line in (*happened.answers, *happened.warnings, *troubles, *([failure] if failure else [])):
         print(line)
     return 1 if failure else 0
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Run commands for event scripts. Each has a time limit that holds even if the command cannot be killed."""
+"""Run commands for event scripts. A timeout holds even if the command cannot be killed."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CheckError, ServiceError
 
 #: How long to wait for a killed command. One that waits for a hung file system does not end at all.
 _KILL_LIMIT_S: Final = 0.5
@@ -33,7 +33,7 @@ class Finished:
 def run(
     argv: Sequence[str],
     *,
-    timeout_s: float,
+    timeout_s: float | None,
     check: bool = True,
     input: str = "",
     environ: Mapping[str, str] | None = None,
@@ -44,8 +44,8 @@ def run(
     title: How errors name the command, if not by `argv`.
 
     Does not wait for daemons that the command leaves behind, even if they keep its output open. Raises
-    ServiceError if the program cannot be run, if it takes longer than `timeout_s` (it is then killed, and
-    left behind if it does not die), or, with `check`, if it fails.
+    CheckError if the program cannot be run, and ServiceError if it takes longer than `timeout_s` (it is then
+    killed, and left behind if it does not die), or, with `check`, if it fails.
     """
     title = title or " ".join(argv)
     # Files instead of pipes: a pipe ends only when the last process that has it open has ended.
@@ -61,12 +61,14 @@ def run(
                 env=None if environ is None else {**os.environ, **environ},
             )
         except OSError as error:
-            raise ServiceError(f"cannot run '{argv[0]}': {error.strerror}") from None
+            raise CheckError(f"cannot run '{argv[0]}': {error.strerror}") from None
         try:
             status = process.wait(timeout_s)
         except subprocess.TimeoutExpired:
-            _kill(process)
             raise ServiceError(f"cannot wait for '{title}': no end within {timeout_s:g} s") from None
+        finally:
+            if process.returncode is None:
+                _kill(process)
         finished = Finished(status, _text(output), _text(complaints))
     finally:
         for file in (given, output, complaints):
@@ -90,7 +92,7 @@ def leave_running(argv: Sequence[str]) -> None:
             start_new_session=True,
         ).returncode = 0  # marks it as ended: Popen would warn at exit that it still runs
     except OSError as error:
-        raise ServiceError(f"cannot run '{argv[0]}': {error.strerror}") from None
+        raise CheckError(f"cannot run '{argv[0]}': {error.strerror}") from None
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.public_addresses import PublicAddress, load_public_addresses
 from ctdbpy.config.settings import Settings, load_ctdb_conf
-from ctdbpy.errors import ConfigError, ServiceError
+from ctdbpy.errors import CheckError, ConfigError
 from ctdbpy.services.event import Event
 
 if TYPE_CHECKING:
@@ -17,35 +17,35 @@ if TYPE_CHECKING:
 
 
 def settings(event: Event) -> Settings:
-    """The daemon's settings. Raises ServiceError."""
+    """The daemon's settings. Raises CheckError."""
     try:
         cluster = _cluster(_places(event))
         return cluster.settings if cluster else load_ctdb_conf(event.base / "ctdb.conf")[0]
     except ConfigError as error:
-        raise ServiceError(str(error)) from None
+        raise CheckError(str(error)) from None
 
 
 def paths(event: Event) -> Paths:
-    """The daemon's directories and sockets, as configured or by default. Raises ServiceError."""
+    """The daemon's directories and sockets, as configured or by default. Raises CheckError."""
     return _places(event).with_settings(settings(event))
 
 
 def public_addresses(event: Event) -> tuple[PublicAddress, ...]:
-    """The public addresses that this node may have. Raises ServiceError."""
+    """The public addresses that this node may have. Raises CheckError."""
     try:
         places = _places(event)
         cluster = _cluster(places)
         return cluster.public_addresses if cluster else load_public_addresses(places.public_addresses)
     except ConfigError as error:
-        raise ServiceError(str(error)) from None
+        raise CheckError(str(error)) from None
 
 
 def has_cluster_file(event: Event) -> bool:
-    """Whether there is a cluster file: upstream's files are then not used. Raises ServiceError."""
+    """Whether there is a cluster file: upstream's files are then not used. Raises CheckError."""
     try:
         return _places(event).cluster.exists()
     except ConfigError as error:
-        raise ServiceError(str(error)) from None
+        raise CheckError(str(error)) from None
 
 
 def _places(event: Event) -> Paths:

@@ -3,14 +3,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.quantities import truth
 from ctdbpy.config.values import Invalid
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CheckError
 
 #: Name of a service -> its module, which has `run(event: Event) -> None` and raises ServiceError.
 SERVICES: Final[dict[str, str]] = {
@@ -41,7 +41,9 @@ class Event:
     name: such as "monitor". arguments: those that upstream passes with this event. base: /etc/ctdb.
     state: the services' own directory. `00.ctdb` empties it when the daemon starts, except `lasting`.
     warnings: lines for the log that do not make the event fail.
+    troubles: the same, and after a `monitor` event `ctdbctl status` shows them.
     answers: output for other callers than the daemon, such as the `ctdb` tool.
+    announce: prints a line at once, because the event may be killed before its end.
     """
 
     name: str
@@ -50,7 +52,9 @@ class Event:
     state: Path
     environ: Mapping[str, str] = field(repr=False)
     warnings: list[str] = field(default_factory=list)
+    troubles: list[str] = field(default_factory=list)
     answers: list[str] = field(default_factory=list)
+    announce: Callable[[str], None] = field(default=lambda _line: None, repr=False)
 
     @classmethod
     def from_environment(cls, name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> Event:
@@ -103,7 +107,7 @@ class Event:
             raise self.misuse(option, f"it must be {bounds}")
         return number
 
-    def misuse(self, option: str, rule: str) -> ServiceError:
+    def misuse(self, option: str, rule: str) -> CheckError:
         """The error about a wrong value of an option."""
         value = self.environ.get(option, "")
-        return ServiceError(f"cannot use {option}='{value}' of '{self.base}/script.options': {rule}")
+        return CheckError(f"cannot use {option}='{value}' of '{self.base}/script.options': {rule}")

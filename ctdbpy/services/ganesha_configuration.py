@@ -14,44 +14,69 @@ from __future__ import annotations
 import os
 import re
 import shutil
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.shares import Share
 
 #: WORD for the clients of other nodes. It is not an address, so NFS-Ganesha releases no NFSv3 locks for it.
 WORD: Final = "ctdb"
 _INCLUDES_MAX: Final = 100
 _NAME_BYTES_MAX: Final = 4096
-_INCLUDE: Final = re.compile(r"^[ \t]*%include[ \t]+\"?([^\s\";]+)\"?[ \t;]*$", re.MULTILINE)
+_INCLUDE: Final = re.compile(r"^[ \t]*%(include|dir)[ \t]+\"?([^\s\";]+)\"?[ \t;]*$", re.MULTILINE)
 _QUOTED: Final = r""""(?:\\.|[^"\\])*"|'[^']*'"""
+_VALUE: Final = rf'{_QUOTED}|[^;"}}\n]*'
+_LIST: Final = r"[^;}]*"
 #: A comment, or a text in quotes, in which '#' begins none.
 _COMMENT: Final = re.compile(rf"({_QUOTED})|#.*")
+#: These FSALs serve directories of this host. With the others, such as CEPH and GLUSTER, `Path` lies inside
+#: the storage.
+_LOCAL_FSALS: Final = frozenset({"VFS", "XFS", "GPFS", "LUSTRE"})
+#: These FSALs need no storage, so they never wait for one.
+_MEMORY_FSALS: Final = frozenset({"MEM", "PSEUDO"})
 
 
 class GaneshaConfiguration:
     """A configuration file and the files that it includes."""
 
     def __init__(self, path: Path) -> None:
-        """Raises ServiceError if the file cannot be read."""
+        """Raises CheckError if the file cannot be read."""
         self._includes = 0
         self._text = self._read(path)
 
-    def exports(self) -> list[str]:
-        """The exported directories."""
-        return [path for path in self._values("Path") if path]
+    def exports(self) -> list[Share]:
+        """The exported directories of this host."""
+        defaults = _values("".join(_blocks(self._text, "EXPORT_DEFAULTS")), "Access_Type")
+        found = []
+        for export in _blocks(self._text, "EXPORT"):
+            if _is_local(export):
+                # An export's blocks CLIENT may allow more than the export itself.
+                kinds = {kind.upper() for kind in _values(export, "Access_Type") or defaults}
+                found += [Share(path, "RW" in kinds) for path in _values(export, "Path") if path]
+        return found
+
+    @property
+    def has_remote_storage(self) -> bool:
+        """Whether it may serve storage that is not mounted on this host. `%url` can hide any export."""
+        exports = _blocks(self._text, "EXPORT")
+        return "%url" in self._text or any(not _is_local(e) and _fsals(e) - _MEMORY_FSALS for e in exports)
 
     def value(self, name: str, default: str = "") -> str:
         """A parameter's value. If several blocks have the parameter, the first one counts."""
-        return next(iter(self._values(name)), default)
+        return next(iter(_values(self._text, name)), default)
+
+    @property
+    def versions(self) -> tuple[int, ...]:
+        """The versions of NFS that clients may use."""
+        said = _values("".join(_blocks(self._text, "NFS_CORE_PARAM")), "(?:NFS_)?Protocols", _LIST)
+        return tuple(version for version in (3, 4) if not said or str(version) in said[0])
 
     @property
     def speaks_4(self) -> bool:
         """Whether clients may use NFSv4. That is the default."""
-        core = re.search(r"\bNFS_CORE_PARAM\s*\{([^}]*)", self._text, re.IGNORECASE)
-        said = core and re.search(r"\b(?:NFS_)?Protocols\s*=\s*([^;]*)", core[1], re.IGNORECASE)
-        return not said or "4" in said[1]
+        return 4 in self.versions
 
     @property
     def recovers(self) -> bool:
@@ -117,10 +142,6 @@ class GaneshaConfiguration:
 
     # -- private --------------------------------------------------------------------------------
 
-    def _values(self, name: str) -> list[str]:
-        found = re.findall(rf"\b{name}\s*=\s*({_QUOTED}|[^;\"}}\n]*)", self._text, re.IGNORECASE)
-        return [_unquoted(each.strip()) for each in found]
-
     @property
     def _backend(self) -> str:
         return self.value("RecoveryBackend", "fs").lower()
@@ -137,8 +158,14 @@ class GaneshaConfiguration:
         try:
             text = path.read_text(encoding="utf-8", errors="replace")
         except OSError as error:
-            raise ServiceError(f"cannot read '{path}': {error.strerror}") from None
-        return _INCLUDE.sub(lambda found: self._include(path.parent / found[1]), _COMMENT.sub(r"\1", text))
+            raise CheckError(f"cannot read '{path}': {error.strerror}") from None
+
+        def included(found: re.Match[str]) -> str:
+            named = path.parent / found[2]
+            files = [named] if found[1] == "include" else sorted(filter(Path.is_file, named.glob("*")))
+            return "\n".join(map(self._include, files))
+
+        return _INCLUDE.sub(included, _COMMENT.sub(r"\1", text))
 
     def _include(self, path: Path) -> str:
         self._includes += 1
@@ -157,6 +184,33 @@ def names_from(clients: Iterable[str], addresses: set[str]) -> list[str]:
             name = rest.partition(":")[2].removesuffix(")")
             found.append(_from_hexadecimal(name) if name.startswith("0x") else name)
     return [name for name in found if name]
+
+
+def _values(text: str, name: str, value: str = _VALUE) -> list[str]:
+    return [_unquoted(each.strip()) for each in re.findall(rf"\b{name}\s*=\s*({value})", text, re.IGNORECASE)]
+
+
+def _blocks(text: str, name: str) -> Iterator[str]:
+    """The text of each block with this name, with the blocks inside it."""
+    depth, begin, level = 0, 0, -1
+    for token in re.finditer(rf"{_QUOTED}|(\b{name}\s*)?\{{|\}}", text, re.IGNORECASE):
+        if token[0] == "}":
+            depth -= 1
+            if begin and depth == level:
+                yield text[begin : token.start()]
+                begin = 0
+        elif token[0].endswith("{"):
+            if token[1] and not begin:
+                begin, level = token.end(), depth
+            depth += 1
+
+
+def _fsals(export: str) -> set[str]:
+    return {name.upper() for block in _blocks(export, "FSAL") for name in _values(block, "Name")}
+
+
+def _is_local(export: str) -> bool:
+    return not _fsals(export) or bool(_fsals(export) & _LOCAL_FSALS)
 
 
 def _unquoted(text: str) -> str:

@@ -107,6 +107,14 @@ def is_running(event: Event, daemon: Daemon) -> bool:
     return bool(processes(daemon))
 
 
+def check_not_stopped(daemon: Daemon) -> None:
+    """Raise ServiceError if a signal has stopped the daemon: then it is of no use to wait for its answer."""
+    pid = main_process(daemon)
+    with suppress(OSError):  # It has ended meanwhile.
+        if pid is not None and _status(pid)[0] == "T":
+            raise ServiceError(f"cannot use {daemon.process}: a signal has stopped its process {pid}")
+
+
 def processes(daemon: Daemon) -> list[int]:
     """The ids of the daemon's processes, without those of other containers on this machine."""
     own = os.readlink("/proc/self/ns/pid")
@@ -243,10 +251,15 @@ def _is_of(pid: str, name: str) -> bool:
 
 def _parent(pid: int) -> int:
     try:
-        with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
-            return int(file.read().rpartition(")")[2].split()[1])
+        return int(_status(pid)[1])
     except FileNotFoundError:
         return 0
+
+
+def _status(pid: int) -> list[str]:
+    """The fields of /proc/PID/stat from the state on."""
+    with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
+        return file.read().rpartition(")")[2].split()
 
 
 def _end(pids: list[int], number: signal.Signals, limit_s: float) -> list[int]:

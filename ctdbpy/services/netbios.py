@@ -7,12 +7,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.services import commands, managers
+from ctdbpy.services import checks, commands, managers
 from ctdbpy.services.event import Event
 from ctdbpy.services.managers import Daemon
 
 _NMBD: Final = Daemon(("nmbd", "nmb"), ("nmbd", "-D"), "nmbd", Path("/run/samba/nmbd.pid"))
-_PING_LIMIT_S: Final = 10
+#: smbcontrol has to have a timeout. This one is longer than an event.
+_PING_LIMIT_S: Final = 3600
 
 
 def run(event: Event) -> None:
@@ -27,9 +28,7 @@ def run(event: Event) -> None:
         case "reload":
             managers.reload(event, nmbd)
         case "monitor":
-            # smbcontrol gets 2 s less than the command as a whole, so that it can report the timeout itself.
-            commands.run(
-                ["smbcontrol", "-t", str(_PING_LIMIT_S - 2), "nmbd", "ping"], timeout_s=_PING_LIMIT_S
-            )
+            with checks.waiting(event, lambda: "nmbd's answer", lambda: managers.check_not_stopped(nmbd)):
+                commands.run(["smbcontrol", "-t", str(_PING_LIMIT_S), "nmbd", "ping"], timeout_s=None)
         case _:
             pass  # other events do not concern it

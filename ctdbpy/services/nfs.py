@@ -11,13 +11,14 @@ from typing import Final
 
 from ctdbpy.config.nfs_checks import Check
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services import addresses, directories, nfs_checks
+from ctdbpy.services import addresses, nfs_checks, shares
+from ctdbpy.services.checks import checking
 from ctdbpy.services.event import Event
-from ctdbpy.services.nfs_server import Server, foreign_callout, server_of
+from ctdbpy.services.nfs_server import Offer, Server, foreign_callout, server_of
+from ctdbpy.services.shares import Sharing
 
 FORWARDING: Final = "61.nlm-forward.script"
 _PORT: Final = 2049
-_SHARE_LIMIT_S: Final = 10.0
 _RECORDS_LIMIT_S: Final = 3.0
 #: A grace period counts for an arriving address only while at most this part of it is over: the address's
 #: clients need the rest.
@@ -48,6 +49,8 @@ def run(event: Event) -> None:
             _tell_clients(event, server_of(event))
         case "monitor":
             _monitor(event, server_of(event))
+        case shares.WATCH:
+            shares.watch_mounts(event, _sharing(server_of(event)))
         case _:
             pass  # other events do not concern it
 
@@ -70,6 +73,7 @@ def _start(event: Event, server: Server) -> None:
     nfs_checks.forget(state)
     (state / "hosted").unlink(missing_ok=True)
     event.warnings.extend(_complaints(event, server))
+    shares.before_start(event, _sharing(server))
     server.stop()
     server.start()
     _watch(event)
@@ -178,18 +182,53 @@ def _tell_clients(event: Event, server: Server) -> None:
     file.write_text(" ".join(hosted), encoding="ascii")
 
 
+def _sharing(server: Server) -> Sharing:
+    def restart() -> None:
+        server.stop_nfs()
+        server.start_nfs()
+
+    return Sharing(
+        "nfs",
+        "60.nfs",
+        "the NFS server",
+        "the export directory",
+        "CTDB_NFS_SKIP_SHARE_CHECK",
+        shares=server.exports,
+        stop=server.stop_nfs,
+        restart=restart,
+    )
+
+
 def _monitor(event: Event, server: Server) -> None:
-    state = state_of(event)
-    if not event.flag("CTDB_NFS_SKIP_SHARE_CHECK", default=False):
-        directories.check("the export directory", server.exports(), timeout_s=_SHARE_LIMIT_S, state=state)
+    sharing = _sharing(server)
+
+    def check_exports() -> bool:
+        is_checked = False
+        with checking(event):
+            is_checked = shares.check(event, sharing)
+        return is_checked
+
+    with checking(event):
+        shares.guard(event, sharing)
+    check_exports()
+    # If the configuration cannot be read, only check that the server answers some version of NFS.
+    offer, wanted = Offer(), [check for check in nfs_checks.DEFAULTS if check.program == "nfs"]
+    with checking(event):
+        offer = server.offer()
+        wanted = [check for check in nfs_checks.wanted(event) if _can_check(server, check)]
+    nfs_checks.run(
+        event, wanted, server.restart, state_of(event), offer=offer, wait_for_storage=check_exports
+    )
+    with checking(event):
+        server.check_grace()
     from ctdbpy.services import connections, nfs_clients
     from ctdbpy.services.nfs_records import Records
 
-    checks = [check for check in nfs_checks.wanted(event) if _can_check(server, check)]
-    nfs_checks.run(event, checks, server.restart, state)
-    server.check_grace()
-    _watch(event)
-    connections.update_tickles(event, _PORT)
+    try:
+        _watch(event)
+        connections.update_tickles(event, _PORT)
+    except ServiceError as error:
+        event.troubles.append(str(error))
     if is_forwarding(event) and server.clients_4() is None:
         return
     try:

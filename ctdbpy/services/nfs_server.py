@@ -10,15 +10,17 @@ import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar, Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import commands, leaving, managers, oncrpc
+from ctdbpy.services import commands, leaving, managers, oncrpc, shares
 from ctdbpy.services.event import Event
 from ctdbpy.services.ganesha_configuration import WORD, GaneshaConfiguration, names_from
 from ctdbpy.services.managers import Daemon
 from ctdbpy.services.oncrpc import Service, opaque, uint
+from ctdbpy.services.shares import Share
 
 LOCALHOST: Final = "127.0.0.1"
 #: Default length of a grace period, the same for both servers.
@@ -46,6 +48,21 @@ _CALLOUTS: Final = ("", "nfs-linux-kernel-callout", "nfs-ganesha-callout")
 
 _RPCBIND: Final = Daemon(("rpcbind",), ("rpcbind", "-w"), "rpcbind")
 _RQUOTAD: Final = Daemon(("quotarpc", "rpc-rquotad"), ("rpc.rquotad",), "rpc.rquotad")
+
+
+@dataclass(frozen=True, slots=True)
+class Offer:
+    """What a server is configured to serve, and where. address: empty for all addresses.
+
+    has_remote_storage: it may wait for storage that no directory of this host shows.
+    """
+
+    versions: tuple[int, ...] = (3, 4)
+    has_lock_manager: bool = True
+    hears_udp: bool = True
+    address: str = ""
+    port: int = 2049
+    has_remote_storage: bool = False
 
 
 def server_of(event: Event) -> Server:
@@ -128,6 +145,10 @@ class Server(ABC):
                 # there.
                 commands.run(_RQUOTAD.command, timeout_s=_COMMAND_LIMIT_S)
         else:
+            self._restart_nfs()
+
+    def _restart_nfs(self) -> None:
+        if not shares.is_stopped(self.event, "nfs"):
             self.stop_nfs()
             self.start_nfs()
 
@@ -228,8 +249,12 @@ class Server(ABC):
         """
 
     @abstractmethod
-    def exports(self) -> list[str]:
-        """The directories that it exports."""
+    def exports(self) -> list[Share]:
+        """The directories of this host that it exports."""
+
+    @abstractmethod
+    def offer(self) -> Offer:
+        """What it is configured to serve."""
 
 
 class Ganesha(Server):
@@ -367,8 +392,20 @@ class Ganesha(Server):
             return ""
         return f"{pid} {stat.rpartition(')')[2].split()[19]}"
 
-    def exports(self) -> list[str]:
+    def exports(self) -> list[Share]:
         return self.configuration().exports()
+
+    def offer(self) -> Offer:
+        configuration = self.configuration()
+        address = configuration.value("Bind_addr")
+        return Offer(
+            configuration.versions,
+            configuration.value("Enable_NLM").lower() not in _OFF,
+            self.hears_udp,
+            "" if address in ("0.0.0.0", "::") else address,
+            int(configuration.value("NFS_Port", "2049")),
+            configuration.has_remote_storage,
+        )
 
 
 class Kernel(Server):
@@ -380,6 +417,7 @@ class Kernel(Server):
     begins_grace_at_once = False
 
     _ETAB: Final = Path("/var/lib/nfs/etab")
+    _VERSIONS: Final = Path("/proc/fs/nfsd/versions")
 
     def __init__(self, event: Event) -> None:
         super().__init__(event)
@@ -406,8 +444,7 @@ class Kernel(Server):
         managers.stop(self.event, self._mountd)
 
     def begin_grace(self, address: str) -> None:
-        self.stop_nfs()
-        self.start_nfs()
+        self._restart_nfs()
 
     def check_grace(self) -> None:
         """Nothing to check: the server begins a grace period by itself when it starts."""
@@ -431,12 +468,21 @@ class Kernel(Server):
     def has_quotas(self) -> bool:
         return shutil.which("rpc.rquotad") is not None
 
-    def exports(self) -> list[str]:
-        try:
-            text = self._ETAB.read_text(encoding="utf-8", errors="replace")
-        except FileNotFoundError:
-            return []
-        return [_unescape(line.split()[0]) for line in text.splitlines() if line.strip()]
+    def exports(self) -> list[Share]:
+        etc = Path(self.event.text("CTDB_SYS_ETCDIR", "/etc"))
+        # The table of what is exported now is empty while the server is stopped.
+        text = _read(self._ETAB) or "\n".join(map(_read, [etc / "exports", *etc.glob("exports.d/*.exports")]))
+        lines = re.findall(r'^[ \t]*(?:"(/[^"]*)"|(/\S*))([^#\n]*)', text.replace("\\\n", " "), re.MULTILINE)
+        found = (
+            Share(_unescape(quoted or plain), re.search(r"[(,-]rw\b", options) is not None)
+            for quoted, plain, options in lines
+        )
+        return list(dict.fromkeys(found))
+
+    def offer(self) -> Offer:
+        # Such as "-2 +3 +4 +4.1". A server that does not run may have all versions turned off.
+        versions = tuple(version for version in (3, 4) if f"+{version}" in _read(self._VERSIONS).split())
+        return Offer(versions) if versions else Offer()
 
     def _note_life(self) -> None:
         """Note when the server was started, because the kernel does not tell."""
@@ -446,6 +492,13 @@ class Kernel(Server):
 
     def _life_file(self) -> Path:
         return self.event.keep("60.nfs") / "kernel-life"
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(encoding="utf-8", errors="replace")
+    except FileNotFoundError:
+        return ""
 
 
 def _unescape(path: str) -> str:

@@ -41,9 +41,10 @@ _UNSET: Final = 2
 _UDP_FIRST_PAUSE_S: Final = 0.3
 _NOBODY_THERE: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH)
 _PRIVILEGED: Final = range(1023, 599, -1)
+_NO_PROGRAM: Final = 1
 _NO_VERSION: Final = 2
 _ACCEPT_ERRORS: Final = {
-    1: "it does not serve that program",
+    _NO_PROGRAM: "it does not serve that program",
     _NO_VERSION: "it does not serve that version",
     3: "it does not know that procedure",
     4: "it did not understand the arguments",
@@ -61,7 +62,11 @@ class Service:
     port: int | None = None
 
 
-class VersionError(ServiceError):
+class RefusalError(ServiceError):
+    """The called program has answered, but not with a result."""
+
+
+class VersionError(RefusalError):
     """The called program does not support this version."""
 
 
@@ -235,12 +240,13 @@ def decode_reply(xid: int, data: bytes) -> Xdr | None:
     if reply.uint() != xid or reply.uint() != _REPLY:
         return None
     if reply.uint() != 0:
-        raise ServiceError("it refuses the call: " + ("RPC version" if reply.uint() == 0 else "credentials"))
+        raise RefusalError("it refuses the call: " + ("RPC version" if reply.uint() == 0 else "credentials"))
     reply.uint()
     reply.opaque()
     status = reply.uint()
     if status != 0:
-        kind = VersionError if status == _NO_VERSION else ServiceError
+        # If the program is not served, another one has answered.
+        kind = {_NO_PROGRAM: ServiceError, _NO_VERSION: VersionError}.get(status, RefusalError)
         raise kind(_ACCEPT_ERRORS.get(status, f"status {status}"))
     return reply
 

@@ -7,17 +7,16 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import ServiceError
-from ctdbpy.services import addresses, directories, managers, tool
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services import addresses, checks, managers, shares, smb_probe, tool
 from ctdbpy.services.event import Event
 from ctdbpy.services.managers import Daemon
 from ctdbpy.services.samba_configuration import KeptConfiguration, SambaConfiguration
+from ctdbpy.services.shares import Sharing
 
 _SMBD: Final = Daemon(("smbd", "smb"), ("smbd", "-D"), "smbd", Path("/run/samba/smbd.pid"), listens=True)
 _PORT_MAX: Final = 65535
 _NETBIOS_PORT: Final = 139
-#: Seconds for smbd's answers, and again for the directories. All scripts together have 30 s.
-_CHECK_LIMIT_S: Final = 10
 
 
 def run(event: Event) -> None:
@@ -28,6 +27,7 @@ def run(event: Event) -> None:
         case "startup":
             _kept(event).forget()
             _write_interfaces(event)
+            shares.before_start(event, _sharing(event, smbd))
             # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
             managers.restart(event, smbd)
         case "shutdown":
@@ -36,7 +36,9 @@ def run(event: Event) -> None:
             _kept(event).forget()
             managers.reload(event, smbd)
         case "monitor":
-            _monitor(event)
+            _monitor(event, smbd)
+        case shares.WATCH:
+            shares.watch_mounts(event, _sharing(event, smbd))
         case _:
             pass  # other events do not concern it
 
@@ -56,82 +58,113 @@ def _write_interfaces(event: Event) -> None:
         raise ServiceError(f"cannot write CTDB_SAMBA_INTERFACES_FILE='{path}': {error.strerror}") from None
 
 
-def _monitor(event: Event) -> None:
+def _monitor(event: Event, smbd: Daemon) -> None:
     kept = _kept(event)
     configuration = kept.load()
-    if configuration is None:
-        _check(event, kept.read())
-        return
     try:
-        _check(event, configuration)
-    except ServiceError as error:
+        _check(event, smbd, configuration or _read(event))
+    except ServiceError:
         # The share that failed may have been removed from the configuration since the copy was made.
-        try:
-            fresh = kept.read()
-        except ServiceError:
-            raise error from None
-        if fresh == configuration:
+        fresh = configuration and _read(event)
+        if fresh is None or fresh == configuration:
             raise
-        _check(event, fresh)
-    trouble = kept.trouble()
-    if trouble is not None:
-        event.warnings.append(f"cannot read Samba's configuration, an older copy is used: {trouble}")
-    kept.refresh()
+        _check(event, smbd, fresh)
+    if configuration is not None:
+        if trouble := kept.trouble():
+            event.troubles.append(f"cannot read Samba's configuration, an older copy is used: {trouble}")
+        kept.refresh()
 
 
 def _kept(event: Event) -> KeptConfiguration:
     return KeptConfiguration(event.keep("samba"))
 
 
-def _check(event: Event, configuration: SambaConfiguration) -> None:
-    limit_s = event.number("CTDB_SAMBA_CHECK_TIMEOUT", _CHECK_LIMIT_S, least=1)
-    ports = _ports(event, configuration)
-    heard = {port: addresses.listeners(port) for port in ports}
-    for port, listeners in heard.items():
-        if not listeners:
-            raise ServiceError(f"cannot reach smbd: nothing listens on TCP port {port}")
-    # Check directories first: if a file system hangs, smbd often hangs, too, and this error names the cause.
-    if not event.flag("CTDB_SAMBA_SKIP_SHARE_CHECK", default=False):
-        directories.check(
-            "the share directory",
-            list(configuration.share_directories()),
-            timeout_s=limit_s,
-            state=event.keep("samba"),
-        )
-    if event.flag("CTDB_SAMBA_CHECK_SESSION", default=True):
-        port = next((port for port in ports if port != _NETBIOS_PORT), ports[0])
-        _check_sessions(addresses.hosted(event) or [_nearest(heard[port])], port, limit_s)
+def _read(event: Event) -> SambaConfiguration | None:
+    """The configuration as it is now. If it cannot be read, that is a trouble."""
+    configuration = None
+    with checks.checking(event):
+        configuration = _kept(event).read()
+    return configuration
 
 
-def _ports(event: Event, configuration: SambaConfiguration) -> list[int]:
+def _sharing(event: Event, smbd: Daemon) -> Sharing:
+    return Sharing(
+        "samba",
+        "50.samba",
+        "smbd",
+        "the share directory",
+        "CTDB_SAMBA_SKIP_SHARE_CHECK",
+        shares=lambda: (_kept(event).load() or _kept(event).read()).shares(),
+        stop=lambda: managers.stop(event, smbd),
+        restart=lambda: managers.restart(event, smbd),
+        refuses_missing=True,
+    )
+
+
+def _check(event: Event, smbd: Daemon, configuration: SambaConfiguration | None) -> None:
+    sharing = _sharing(event, smbd)
+    ports: list[int] = []
+    after_s = checks.PATIENCE_S
+
+    def check_alive() -> None:
+        for port in ports:
+            if not addresses.listeners(port):
+                raise ServiceError(f"cannot reach smbd: nothing listens on TCP port {port}")
+        if not ports and not managers.is_running(event, smbd):
+            raise ServiceError("cannot reach smbd: it does not run")
+
+    def watch() -> None:
+        check_alive()
+        managers.check_not_stopped(smbd)
+
+    with checks.checking(event):
+        after_s = event.number("CTDB_SAMBA_CHECK_TIMEOUT", after_s, least=1)
+    with checks.checking(event):
+        ports = _ports(event, configuration)
+    if configuration is not None:
+        with checks.checking(event):
+            shares.guard(event, sharing)
+    check_alive()
+    # Directories first: if a file system stalls, smbd often waits, too, and this check names the cause.
+    if configuration is not None:
+        with checks.checking(event):
+            shares.check(event, sharing, watch, after_s=after_s)
+    if ports:
+        with checks.checking(event), checks.waiting(event, lambda: "smbd's answer", watch, after_s=after_s):
+            _check_answers(event, ports, configuration)
+
+
+def _ports(event: Event, configuration: SambaConfiguration | None) -> list[int]:
     words = event.words("CTDB_SAMBA_CHECK_PORTS")
     if not all(word.isdecimal() and 0 < int(word) <= _PORT_MAX for word in words):
         raise event.misuse("CTDB_SAMBA_CHECK_PORTS", "it must be TCP ports, divided by blanks")
-    ports = [int(word) for word in words] or configuration.ports()
-    if not ports:
-        raise ServiceError(
+    ports = [int(word) for word in words] or (configuration.ports() if configuration else [])
+    if configuration and not ports:
+        raise CheckError(
             "cannot check smbd: 'smb ports' of its configuration names none; set CTDB_SAMBA_CHECK_PORTS"
         )
     return ports
 
 
-def _check_sessions(targets: list[str], port: int, limit_s: int) -> None:
-    # Imported here, so that events which have to be quick do not pay for it.
-    from ctdbpy.services import smb_session
-
-    troubles = smb_session.check(targets, port, timeout_s=limit_s)
-    if not troubles:
+def _check_answers(event: Event, ports: list[int], configuration: SambaConfiguration | None) -> None:
+    if not event.flag("CTDB_SAMBA_CHECK_SESSION", default=True):
         return
-    # If an address has left this node meanwhile, its failure does not count.
-    here = addresses.local()
-    for address in targets:
-        if address in troubles and address in here:
-            raise ServiceError(f"cannot use smbd at '{address}' port {port}: {troubles[address]}")
+    port = next((port for port in ports if port != _NETBIOS_PORT), ports[0])
+    targets = addresses.hosted(event) or [_nearest(addresses.listeners(port))]
+    for address, fault in smb_probe.faults(targets, port):
+        reason = f"cannot use smbd at '{address}' port {port}: {fault}"
+        if fault == smb_probe.CLOSED and configuration and configuration.limits_processes:
+            raise CheckError(f"{reason}; it may have reached 'max smbd processes'")
+        # If an address has left this node meanwhile, its failure does not count.
+        if address in addresses.local():
+            raise ServiceError(reason)
 
 
 def _nearest(listeners: list[str]) -> str:
     """The address to check on a node without a public address, which gets one only when it is healthy."""
     everywhere = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+    if not listeners:
+        raise ServiceError("cannot reach smbd: it has ended")
     for wildcard, loopback in everywhere.items():
         if wildcard in listeners:
             return loopback

@@ -7,12 +7,14 @@ A copy is kept between events, as the registry may be slow.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services import commands
+from ctdbpy.services.shares import Share
 
 _TESTPARM: Final = ("testparm", "-v", "-s")
 _TESTPARM_LIMIT_S: Final = 10
@@ -67,21 +69,27 @@ class SambaConfiguration:
                 found.append(_TRANSPORT_PORTS[word])
         return found
 
-    def share_directories(self) -> Iterator[str]:
-        """The directories of shares, each once.
+    @property
+    def limits_processes(self) -> bool:
+        """Whether smbd turns new clients away when it has many."""
+        return self.sections["global"].get("max smbd processes", "0") != "0"
 
-        Leaves out those that depend on the user or are not on this host.
-        """
-        seen = set()
+    def shares(self) -> list[Share]:
+        """The shares that are available and lie in directories of this host, each once."""
+        found = []
         for name, options in self.sections.items():
             directory = options.get("path", "").replace('"', "")
-            if name == "global" or not directory or "%" in directory or directory in seen:
+            modules = self._option(options, "vfs objects").replace(",", " ").split()
+            is_remote = any(Path(each.partition(":")[0]).stem in _REMOTE_MODULES for each in modules)
+            is_off = self._option(options, "available").lower() == "no"
+            if name == "global" or not directory.startswith("/") or is_remote or is_off:
                 continue
-            modules = self._option(options, "vfs objects").split()
-            if self._option(options, "available").lower() == "no" or _REMOTE_MODULES.intersection(modules):
-                continue
-            seen.add(directory)
-            yield directory
+            if "%" in directory:
+                found.append(Share(os.path.dirname(directory.partition("%")[0]), is_parent=True))
+            else:
+                is_open = self._option(options, "read only").lower() == "no"
+                found.append(Share(directory, is_open or bool(self._option(options, "write list"))))
+        return list(dict.fromkeys(found))
 
     def _option(self, share: Mapping[str, str], name: str) -> str:
         return share.get(name, self.sections["global"].get(name, ""))
@@ -102,8 +110,11 @@ class KeptConfiguration:
             return None
 
     def read(self) -> SambaConfiguration:
-        """Run testparm now, and keep its output. Raises ServiceError."""
-        said = commands.run(_TESTPARM, timeout_s=_TESTPARM_LIMIT_S)
+        """Run testparm now, and keep its output. Raises CheckError."""
+        try:
+            said = commands.run(_TESTPARM, timeout_s=_TESTPARM_LIMIT_S)
+        except ServiceError as error:
+            raise CheckError(str(error)) from None
         draft = self._copy.with_suffix(f".{os.getpid()}")
         draft.write_text(said.output, encoding="utf-8")
         draft.rename(self._copy)

@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CheckError
 from ctdbpy.host.whole_files import put_in_place
 from ctdbpy.services.event import Event
 
@@ -25,7 +25,7 @@ def read(path: Path) -> Any:
 
 
 def write(path: Path, value: object) -> None:
-    """Write a value to a file. Raises ServiceError."""
+    """Write a value to a file. Raises CheckError."""
     new = path.with_name(f"{path.name}.{os.getpid()}")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -36,7 +36,7 @@ def write(path: Path, value: object) -> None:
             # No fsync needed: after a power failure 00.ctdb deletes these files anyway.
             new.rename(path)
     except OSError as error:
-        raise ServiceError(f"cannot write '{path}': {error.strerror}") from None
+        raise CheckError(f"cannot write '{path}': {error.strerror}") from None
 
 
 def forget(path: Path) -> None:

@@ -16,7 +16,7 @@ import psutil
 from ctdbpy.config import script_variables
 from ctdbpy.config.script_variables import LOAD_MAX, PERCENT_MAX, read_directory_limits
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import configured, directories, state
+from ctdbpy.services import checks, configured, directories, state
 from ctdbpy.services.event import Event
 
 FILE_SYSTEMS: Final = "CTDB_MONITOR_FILESYSTEM_USAGE"
@@ -25,7 +25,7 @@ LOAD: Final = "CTDB_MONITOR_LOAD"
 
 _WARN_FILE_SYSTEM: Final = 90
 _WARN_MEMORY: Final = "80"
-#: For all file systems together. A busy file system answers sooner, and the event may take longer.
+#: For all file systems together that have no limit for UNHEALTHY: those must not delay the other scripts.
 _HUNG_S: Final = 5.0
 _BIGGEST: Final = 5
 
@@ -73,7 +73,8 @@ def run(event: Event) -> None:
             continue
         warned.add(usage.what)
     if warned != before:
-        state.write(note, sorted(warned))
+        with checks.checking(event):
+            state.write(note, sorted(warned))
     if bad:
         raise ServiceError("; ".join(bad))
 
@@ -89,17 +90,20 @@ def read_limits(event: Event, option: str, text: str, most: int = PERCENT_MAX) -
 
 
 def _usages(event: Event, bad: list[str]) -> Iterator[Usage]:
-    """Yield each usage. Directories that do not answer are added to `bad`. All options are checked first."""
-    file_systems = dict(_file_systems(event))
-    memory = read_limits(event, MEMORY, event.text(MEMORY, _WARN_MEMORY))
-    load = read_limits(event, LOAD, event.text(LOAD), LOAD_MAX)
+    """Yield each usage. Directories that cannot be reached are added to `bad`."""
+    file_systems = {}
+    with checks.checking(event):
+        file_systems = dict(_file_systems(event))
     for directory, limits in file_systems.items():
-        usage = _file_system(event, directory, limits, len(file_systems), bad)
-        if usage is not None:
-            yield usage
-    yield Usage("memory", _memory_percent(), memory)
-    average = psutil.getloadavg()[1]
-    yield Usage("the load per processor (5 minutes)", int(100 * average / (psutil.cpu_count() or 1)), load)
+        with checks.checking(event):
+            if usage := _file_system(event, directory, limits, len(file_systems), bad):
+                yield usage
+    with checks.checking(event):
+        yield Usage("memory", _memory_percent(), read_limits(event, MEMORY, event.text(MEMORY, _WARN_MEMORY)))
+    with checks.checking(event):
+        percent = int(100 * psutil.getloadavg()[1] / (psutil.cpu_count() or 1))
+        load = read_limits(event, LOAD, event.text(LOAD), LOAD_MAX)
+        yield Usage("the load per processor (5 minutes)", percent, load)
 
 
 def _file_systems(event: Event) -> Iterator[tuple[str, Limits]]:
@@ -120,16 +124,22 @@ def _file_systems(event: Event) -> Iterator[tuple[str, Limits]]:
 def _file_system(event: Event, directory: str, limits: Limits, count: int, bad: list[str]) -> Usage | None:
     # Each file system has its own state directory, so one that hangs does not stop the checks of the others.
     keep = event.keep(f"system/{directory.strip('/').replace('/', '-') or 'root'}")
+    timeout_s = _HUNG_S / count if limits.unhealthy is None else None
     try:
-        directories.check("the directory", [directory], timeout_s=_HUNG_S / count, state=keep)
-    except ServiceError as error:
-        # Without a limit for UNHEALTHY this is only a warning.
-        if limits.unhealthy is None:
-            event.warnings.append(f"WARNING: {error}")
-        else:
-            bad.append(str(error))
-        return None
-    return Usage(f"file system '{directory}'", round(psutil.disk_usage(directory).percent), limits)
+        with checks.waiting(event, lambda: f"the directory '{directory}'"):
+            [found] = directories.look([directory], _used_percent, state=keep, timeout_s=timeout_s)
+    except TimeoutError as error:
+        found = error
+    if not isinstance(found, OSError):
+        return Usage(f"file system '{directory}'", found, limits)
+    reason = f"cannot reach the directory '{directory}': {found.strerror or found}"
+    (event.troubles if limits.unhealthy is None else bad).append(reason)
+    return None
+
+
+def _used_percent(directory: str) -> int:
+    directories.reach(directory)
+    return round(psutil.disk_usage(directory).percent)
 
 
 def _memory_percent() -> int:

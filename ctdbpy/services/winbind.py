@@ -7,12 +7,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.services import commands, managers
+from ctdbpy.services import checks, commands, managers
 from ctdbpy.services.event import Event
 from ctdbpy.services.managers import Daemon
 
 _WINBINDD: Final = Daemon(("winbind",), ("winbindd", "-D"), "winbindd", Path("/run/samba/winbindd.pid"))
-_PING_LIMIT_S: Final = 10
 
 
 def run(event: Event) -> None:
@@ -27,6 +26,9 @@ def run(event: Event) -> None:
         case "reload":
             managers.reload(event, winbindd)
         case "monitor":
-            commands.run(["wbinfo", "--ping"], timeout_s=_PING_LIMIT_S)
+            with checks.waiting(
+                event, lambda: "winbindd's answer", lambda: managers.check_not_stopped(winbindd)
+            ):
+                commands.run(["wbinfo", "--ping"], timeout_s=None)
         case _:
             pass  # other events do not concern it

@@ -110,10 +110,9 @@ def served() -> Iterator[Served]:
 
 @pytest.mark.long
 def test_an_smbd_that_hangs_loses_its_addresses_until_it_continues(served: Served) -> None:
-    [address] = served.on_host("n0")
     pid = str(served.samba.pid("n0"))
     served.lab.run("n0", ["kill", "-STOP", pid], timeout_s=10)
-    served.wait_sick("n0", f"cannot use smbd at '{address}' port 445: no answer to negotiate within 5 s")
+    served.wait_sick("n0", f"cannot use smbd: a signal has stopped its process {pid}")
     served.lab.run("n0", ["kill", "-CONT", pid], timeout_s=10)
     served.settle()
 
@@ -153,24 +152,27 @@ def test_a_kernel_client_keeps_copying_while_its_address_moves(served: Served) -
 
 
 @pytest.mark.long
-def test_a_missing_share_directory_makes_the_node_unhealthy(served: Served) -> None:
+def test_a_node_without_the_cluster_file_system_is_unhealthy(served: Served) -> None:
     # As if the cluster file system was not mounted there.
     served.lab.run("n1", ["mount", "-t", "tmpfs", "none", "/cluster"], timeout_s=10)
-    served.wait_sick("n1", "cannot reach the share directory '/cluster/share': No such file or directory")
+    served.wait_sick("n1", "'/cluster' is not mounted")
     served.lab.run("n1", ["umount", "/cluster"], timeout_s=10)
     served.settle()
 
 
 @pytest.mark.long
 @pytest.mark.skipif(not os.path.exists("/dev/fuse"), reason="needs /dev/fuse")
-def test_a_hanging_share_makes_the_node_unhealthy_and_blocks_only_one_process(
+def test_a_share_that_goes_on_hanging_makes_the_node_unhealthy_and_blocks_only_one_process(
     served: Served,
 ) -> None:
+    served.cluster.tool("n1", "setvar", "EventScriptTimeout", "10")
+    served.cluster.tool("n1", "setvar", "MonitorTimeoutCount", "3")
     mount = [sys.executable, "-m", "tests.cluster.hung_mount", "/cluster/share"]
     root = str(Path(__file__).resolve().parents[2])
     log = served.lab.path("n1", "/tmp/mount")
     server = served.lab.spawn("n1", mount, log, env={"PYTHONPATH": root})
-    served.wait_sick("n1", "cannot reach the share directory '/cluster/share': its file system still hangs")
+    served.wait_sick("n1", "waiting for the share directory '/cluster/share'")
+    assert "(2 of 3 timeouts in a row" in served.cluster.log("n1").read_text()
     hanging = served.lab.run("n1", ["ps", "-eo", "stat="], timeout_s=10).stdout.split()
     assert [each[0] for each in hanging].count("D") == 1
     server.kill()

@@ -119,6 +119,16 @@ def test_an_event_without_scripts_succeeds(tmp_path: Path) -> None:
     at(tmp_path, body)
 
 
+def test_troubles_of_scripts_are_the_text_of_a_successful_monitor_event(tmp_path: Path) -> None:
+    script(tmp_path, "10.a.script", "echo TROUBLE: one; echo only for the log")
+    script(tmp_path, "20.b.script", "echo TROUBLE: two")
+
+    async def body(place: Place) -> None:
+        assert await place.run("monitor") == Outcome(0, "10.a: one; 20.b: two")
+
+    at(tmp_path, body)
+
+
 def test_output_of_scripts_is_logged_and_kept(tmp_path: Path) -> None:
     script(tmp_path, "10.a.script", "echo one; echo two $2")
     script(tmp_path, "20.b.script", "echo gone >&2; exit 1")

@@ -33,25 +33,34 @@ class Stage:
 
     def run(self, script: str, event: str, *arguments: str, **options: str) -> tuple[int, str]:
         """Run a script for an event with these options. Returns its exit status and output."""
+        with self.start(script, event, *arguments, **options) as process:
+            try:
+                said = process.communicate(timeout=60)[0]
+            finally:
+                process.kill()
+        return process.returncode, said
+
+    def start(self, script: str, event: str, *arguments: str, **options: str) -> subprocess.Popen[str]:
+        """The same, without waiting for its end."""
         lines = "".join(f"{name}={shlex.quote(value)}\n" for name, value in options.items())
         (self.base / "script.options").write_text(lines, encoding="utf-8")
         self._asked.unlink(missing_ok=True)
-        done = subprocess.run(
+        return subprocess.Popen(
             [ROOT / "eventscripts" / f"{script}.script", event, *arguments],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=60,
             env={
                 "PATH": f"{self._tools}:{os.environ['PATH']}",
                 "CTDB_BASE": str(self.base),
                 "CTDB_SCRIPT_VARDIR": str(self.state),
+                "CTDB_SYS_ETCDIR": str(self.base),
+                "CTDB_SOCKET": str(self.home / "ctdbd.socket"),
                 "CTDBPY_PYTHON": sys.executable,
                 "PYTHONPATH": str(ROOT),
             },
         )
-        return done.returncode, done.stdout
 
     def asked(self) -> list[str]:
         """The calls of stubs in the last run, in order."""

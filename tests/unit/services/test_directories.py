@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services import directories
 
 
@@ -71,11 +71,10 @@ def test_a_hanging_directory_is_named_and_asked_only_once(
     kill(killed[0], signal.SIGKILL)
     os.waitpid(killed[0], 0)
     check(tmp_path, "/")
-    assert not (tmp_path / "hung-check").exists()
 
 
-def test_a_killed_child_is_a_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_killed_child_is_an_error_of_the_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(os, "stat", lambda path: os._exit(9))
-        with pytest.raises(ServiceError, match="the process that checked it was killed"):
+        with pytest.raises(CheckError, match="has failed or was killed"):
             check(tmp_path, "/")

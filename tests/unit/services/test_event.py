@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 from types import ModuleType
 
 import pytest
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.host.scripts import TROUBLE
 from ctdbpy.services.__main__ import main
 from ctdbpy.services.event import SERVICES, Event
 
@@ -80,3 +82,13 @@ def test_an_error_of_the_system_is_reported_in_one_line(
     assert main(["stub", "monitor"]) == 1
     said = "cannot do what 'monitor' asks of 'stub': [Errno 28] No space left on device: '/var/x'\n"
     assert capsys.readouterr().out == said
+
+
+def test_a_bug_in_a_health_check_is_a_trouble(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setitem(SERVICES, "samba", "missing_library")
+    monkeypatch.setenv("CTDB_SCRIPT_VARDIR", str(tmp_path))
+    assert main(["samba", "monitor"]) == 0
+    said = "cannot finish a check: ModuleNotFoundError: No module named 'missing_library'\n"
+    assert capsys.readouterr().out == TROUBLE + said

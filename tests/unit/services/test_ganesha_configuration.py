@@ -14,6 +14,7 @@ from ctdbpy.services import nfs_clients, state
 from ctdbpy.services.event import Event
 from ctdbpy.services.ganesha_configuration import GaneshaConfiguration, names_from
 from ctdbpy.services.nfs_records import FORGET_S, Member, Records
+from ctdbpy.services.shares import Share
 
 NEW = "::ffff:192.0.2.9-(20:Linux NFSv4.2 clerk)"
 #: A name with a slash, which cannot be the name of a directory.
@@ -29,7 +30,23 @@ def configuration(directory: Path, text: str) -> GaneshaConfiguration:
 def test_included_files_count(tmp_path: Path) -> None:
     (tmp_path / "one.conf").write_text("EXPORT { Path = /one; }\n%include one.conf\n")
     found = configuration(tmp_path, '%include "one.conf"\n# %include two.conf\nEXPORT { Path = "/two"; }')
-    assert set(found.exports()) == {"/one", "/two"}
+    assert set(found.exports()) == {Share("/one"), Share("/two")}
+    (tmp_path / "more").mkdir()
+    (tmp_path / "more" / "three.conf").write_text("EXPORT { Path = /three; }")
+    assert configuration(tmp_path, "%dir more\n").exports() == [Share("/three")]
+
+
+def test_paths_inside_the_storage_are_not_directories_of_this_host(tmp_path: Path) -> None:
+    local = """EXPORT_DEFAULTS { Access_Type = RW; }
+        EXPORT { FSAL { Name = VFS; } Path = "/a{"; }
+        Export { Path = /b; Access_Type = RO; FSAL { Name = NULL; FSAL { Name = gpfs; } } }
+        EXPORT { Path = /c; Access_Type = None; CLIENT { Access_Type = rw; } FSAL { Name = XFS; } }
+        EXPORT { Path = /memory; FSAL { Name = MEM; } }"""
+    assert not configuration(tmp_path, local).has_remote_storage
+    for name in ("CEPH", '"Gluster"'):
+        found = configuration(tmp_path, f"EXPORT {{ Path = /in; FSAL {{ Name = {name}; }} }}\n{local}")
+        assert found.exports() == [Share("/a{", True), Share("/b"), Share("/c", True)]
+        assert found.has_remote_storage
 
 
 @pytest.mark.parametrize(
@@ -100,4 +117,4 @@ def test_clients_of_a_node_that_stays_away_are_forgotten(tmp_path: Path) -> None
 @pytest.mark.parametrize("path", ['"/my files/#1"', "'/my files/#1'", r'"/my\ files/#1"'])
 def test_a_path_in_quotes_is_read_whole(tmp_path: Path, path: str) -> None:
     text = f"# Bob's: Path = /old;\nEXPORT {{ Path = {path}; }} # it's new\nEXPORT {{ Path = /b ; }}"
-    assert configuration(tmp_path, text).exports() == ["/my files/#1", "/b"]
+    assert configuration(tmp_path, text).exports() == [Share("/my files/#1"), Share("/b")]

@@ -12,7 +12,9 @@ from ctdbpy.config.nfs_checks import Check
 from ctdbpy.errors import ServiceError
 from ctdbpy.services import nfs_checks, oncrpc
 from ctdbpy.services.event import Event
+from ctdbpy.services.nfs_server import Ganesha, Kernel, Offer
 from ctdbpy.services.oncrpc import Service
+from ctdbpy.services.shares import Share
 from tests.unit.services.stand import Ended, Stand
 
 ADDRESS = "192.0.2.1"
@@ -147,9 +149,10 @@ def test_the_callout_of_upstreams_option_names_the_server(nfs: Nfs, callout: str
     ],
 )
 def test_a_broken_option_gives_one_clear_line(nfs: Nfs, option: str, value: str, rule: str) -> None:
+    nfs.check("nfs", "service_check_cmd=true")
     ended = nfs.event("monitor", **{option: value})
-    assert ended.status == 1
-    assert ended.said == f"cannot use {option}='{value}' of '{nfs.base}/script.options': {rule}\n"
+    assert ended.status == 0
+    assert ended.said == f"TROUBLE: cannot use {option}='{value}' of '{nfs.base}/script.options': {rule}\n"
 
 
 def test_other_events_do_nothing(nfs: Nfs) -> None:
@@ -354,15 +357,17 @@ def test_upstreams_check_files_cause_our_own_restarts(nfs: Nfs) -> None:
 )
 def test_an_invalid_check_file_is_named(nfs: Nfs, line: str, reason: str) -> None:
     nfs.check("nfs", "# fine", line)
-    ended = nfs.event("monitor")
-    assert ended.status == 1
-    assert ended.said.startswith(f"cannot load the NFS checks: {nfs.checks}/20.nfs.check:2: ")
-    assert ended.said.endswith(f": {reason}\n")
+    ended = nfs.event("monitor", **NOWHERE)
+    assert ended.status == 0
+    failure, trouble = ended.said.splitlines()
+    assert failure.startswith("cannot call nfs at "), "the server is checked nevertheless"
+    assert trouble.startswith(f"TROUBLE: cannot load the NFS checks: {nfs.checks}/20.nfs.check:2: ")
+    assert trouble.endswith(f": {reason}")
 
 
 def test_an_unknown_service_needs_a_check_command(nfs: Nfs) -> None:
     nfs.check("unknown")
-    assert "'unknown' needs a service_check_cmd" in nfs.event("monitor").said
+    assert "'unknown' needs a service_check_cmd" in nfs.event("monitor", **NOWHERE).said
 
 
 NOWHERE = {"CTDB_RPCINFO_LOCALHOST": "127.9.9.9"}
@@ -427,6 +432,63 @@ def test_a_busy_server_does_not_count_as_dead(nfs: Nfs) -> None:
                 nfs_checks.run(event, [wanted], lambda _name: None, nfs.directory)
 
 
+@pytest.mark.parametrize(("is_remote", "silent_calls"), [(False, 1), (True, 5)])
+def test_a_server_that_waits_for_its_storage_is_not_restarted(
+    nfs: Nfs, monkeypatch: pytest.MonkeyPatch, is_remote: bool, silent_calls: int
+) -> None:
+    calls, restarted = [], []
+
+    def null(*_: object, **__: object) -> None:
+        calls.append("call")
+        if calls.count("call") <= silent_calls:
+            raise oncrpc.SilenceError("no answer")
+
+    monkeypatch.setattr(oncrpc, "null", null)
+    nfs_checks.run(
+        Event("monitor", (), nfs.base, nfs.state, {}),
+        [Check("nlockmgr", restart_every=1)],
+        restarted.append,
+        nfs.directory,
+        offer=Offer(has_remote_storage=is_remote),
+        wait_for_storage=lambda: calls.append("wait") is None,
+    )
+    assert (calls, restarted) == (["call", "wait", *["call"] * silent_calls], [])
+
+
+@pytest.mark.parametrize(
+    ("parameters", "failed"),
+    [
+        ("Protocols = 4;", ["nfs"]),
+        ("Enable_NLM = false;", ["portmapper", "nfs", "mountd"]),
+        ("", ["portmapper", "status", "nfs", "nlockmgr", "mountd"]),
+    ],
+)
+def test_only_the_services_that_ganesha_offers_are_checked(
+    nfs: Nfs, monkeypatch: pytest.MonkeyPatch, parameters: str, failed: list[str]
+) -> None:
+    def null(*_: object, **__: object) -> None:
+        raise ServiceError("refused")
+
+    monkeypatch.setattr(oncrpc, "null", null)
+    nfs.configure(f"NFS_CORE_PARAM {{ {parameters} }}")
+    event = Event("monitor", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)})
+    wanted = [Check(check.service, unhealthy_after=0, restart_every=1) for check in nfs_checks.DEFAULTS]
+    restarted: list[str] = []
+    nfs_checks.run(event, wanted, restarted.append, nfs.directory, offer=Ganesha(event).offer())
+    assert restarted == failed
+
+
+def test_the_exports_of_a_stopped_kernel_server_come_from_its_files(
+    nfs: Nfs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Kernel, "_ETAB", nfs.directory / "etab")
+    (nfs.base / "exports").write_text('# /no *(rw)\n"/a b" *(ro) \\\n host(sync,rw)\n/c\\040d *(ro) # (rw)\n')
+    kernel = Kernel(Event("monitor", (), nfs.base, nfs.state, {"CTDB_SYS_ETCDIR": str(nfs.base)}))
+    assert kernel.exports() == [Share("/a b", is_writable=True), Share("/c d")]
+    (nfs.directory / "etab").write_text("/e\t*(rw,sync)\n")
+    assert kernel.exports() == [Share("/e", is_writable=True)]
+
+
 def test_commands_of_a_check_file_know_the_functions_of_event_scripts(nfs: Nfs) -> None:
     own = {"check": "die gone", "debug": "type program_stack_traces", "start": "true"}
     wanted = Check("mine", restart_every=1, commands=tuple((f"service_{k}_cmd", v) for k, v in own.items()))
@@ -457,13 +519,16 @@ def test_a_missing_rpc_service_is_named(nfs: Nfs) -> None:
     assert ended.said.startswith("cannot call nfs at '127.9.9.9' by tcp: ")
 
 
-def test_a_missing_export_fails_the_event(nfs: Nfs) -> None:
+def test_a_missing_export_is_a_trouble(nfs: Nfs) -> None:
     nfs.check("nfs", "service_check_cmd=true")
     well(nfs.event("monitor"))
     nfs.export.rmdir()
     ended = nfs.event("monitor")
-    assert ended.status == 1
-    assert ended.said == f"cannot reach the export directory '{nfs.export}': No such file or directory\n"
+    assert ended.status == 0
+    assert (
+        ended.said
+        == f"TROUBLE: cannot reach the export directory '{nfs.export}': No such file or directory\n"
+    )
     well(nfs.event("monitor", CTDB_NFS_SKIP_SHARE_CHECK="yes"))
 
 

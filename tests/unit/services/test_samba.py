@@ -1,13 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""50.samba, the real script, with stubs for Samba's commands. impacket's server stands in for smbd."""
+"""50.samba, the real script, with stubs for Samba's commands. tests/cluster has the real smbd."""
 
 from __future__ import annotations
 
 import os
-import re
 import socket
-import subprocess
-import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,18 +12,13 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.config.mounts import mount_of
 from ctdbpy.lab import wait_until
-from ctdbpy.services import addresses
 from ctdbpy.services.samba_configuration import SambaConfiguration
+from ctdbpy.services.shares import Share
 from tests.unit.services.stage import Stage
 
-_SERVER = """
-import sys
-from impacket.smbserver import SimpleSMBServer
-server = SimpleSMBServer("127.0.0.1", int(sys.argv[1]))
-server.setSMB2Support(True)
-server.start()
-"""
+SMB2 = b"\0\0\0\x40\xfeSMB" + bytes(60)
 
 
 @pytest.fixture
@@ -42,7 +34,7 @@ def stage(tmp_path: Path) -> Stage:
 def configure(stage: Stage, more: str = "", *, ports: str = "445 139") -> None:
     (stage.home / "smb.conf").write_text(
         f"# Global parameters\n[global]\n\tsmb ports = {ports}\n"
-        f"[share]\n\tpath = {stage.home}/share\n[homes]\n\tpath = /nowhere/%U\n{more}"
+        f"[share]\n\tpath = {stage.home}/share\n[homes]\n\tpath = {stage.home}/homes/%U\n{more}"
     )
     stage.stub("testparm", f"cat {stage.home}/smb.conf")
 
@@ -135,15 +127,10 @@ def test_other_events_do_nothing(stage: Stage, event: str) -> None:
 # -- the server ------------------------------------------------------------------------------------
 
 
-def test_a_server_with_a_session_and_a_tree_is_healthy(stage: Stage) -> None:
-    with listening() as (_, port):
-        pass
-    with subprocess.Popen([sys.executable, "-c", _SERVER, port], stdout=subprocess.DEVNULL) as server:
-        wait_until("the server listens", lambda: bool(addresses.listeners(int(port))), timeout_s=30)
-        try:
-            assert monitor(stage, port) == (0, "")
-        finally:
-            server.kill()
+@pytest.mark.parametrize("answer", [SMB2, b"\0\0\0\x23\xffSMB" + bytes(31)], ids=["SMB2", "SMB1"])
+def test_any_answer_in_smb_is_healthy(stage: Stage, answer: bytes) -> None:
+    with answering(answer) as port:
+        assert monitor(stage, port) == (0, "")
 
 
 def test_a_port_without_a_listener_is_reported(stage: Stage) -> None:
@@ -160,28 +147,32 @@ def test_every_port_is_checked(stage: Stage) -> None:
     assert (status, said) == (1, f"cannot reach smbd: nothing listens on TCP port {gone}\n")
 
 
-def test_a_server_that_hangs_is_reported(stage: Stage) -> None:
-    with listening() as (_, port):
-        status, said = monitor(stage, port, CTDB_SAMBA_CHECK_TIMEOUT="1")
-    assert (status, said) == (
-        1,
-        f"cannot use smbd at '127.0.0.1' port {port}: no answer to negotiate within 1 s\n",
-    )
+@pytest.mark.parametrize("dies", [False, True])
+def test_the_check_waits_for_a_slow_server_while_it_lives(stage: Stage, dies: bool) -> None:
+    with listening() as (listener, port):
+        options = {"CTDB_SAMBA_CHECK_PORTS": port, "CTDB_SAMBA_CHECK_TIMEOUT": "1"}
+        with stage.start("50.samba", "monitor", **options) as script, listener.accept()[0] as connection:
+            assert script.stdout.readline() == "waiting for smbd's answer\n"
+            listener.close() if dies else connection.sendall(SMB2)
+            said = script.stdout.read()
+    dead = f"cannot reach smbd: nothing listens on TCP port {port}\n"
+    assert (script.returncode, said) == ((1, dead) if dies else (0, ""))
 
 
 @pytest.mark.parametrize(
     ("answer", "why"),
-    [
-        (b"", "negotiate fails: closed by the server"),
-        (b"\0\0\0\x04what", "the answer to negotiate cannot be read .*"),
-    ],
+    [(b"", "it closes the connection without an answer"), (b"\0\0\0\x04what", "its answer is not SMB")],
 )
 def test_an_invalid_answer_is_reported(stage: Stage, answer: bytes, why: str) -> None:
     with answering(answer) as port:
+        assert monitor(stage, port) == (1, f"cannot use smbd at '127.0.0.1' port {port}: {why}\n")
+
+
+def test_a_server_at_its_limit_of_processes_keeps_its_clients(stage: Stage) -> None:
+    configure(stage, "[global]\n\tmax smbd processes = 100\n")
+    with answering(b"") as port:
         status, said = monitor(stage, port)
-    assert status == 1
-    assert said.count("\n") == 1
-    assert re.fullmatch(f"cannot use smbd at '127.0.0.1' port {port}: {why}\n", said)
+    assert (status, said.endswith("it may have reached 'max smbd processes'\n")) == (0, True)
 
 
 def test_a_server_that_denies_this_host_is_healthy(stage: Stage) -> None:
@@ -196,10 +187,39 @@ def test_existing_share_directories_pass(stage: Stage) -> None:
     assert monitor_without_session(stage) == (0, "")
 
 
-def test_a_missing_share_directory_is_reported(stage: Stage) -> None:
+def test_a_missing_share_directory_is_a_trouble(stage: Stage) -> None:
     (stage.home / "share").rmdir()
-    said = f"cannot reach the share directory '{stage.home}/share': No such file or directory\n"
-    assert monitor_without_session(stage) == (1, said)
+    said = f"TROUBLE: cannot reach the share directory '{stage.home}/share': No such file or directory\n"
+    assert monitor_without_session(stage) == (0, said)
+
+
+@pytest.fixture
+def volume(stage: Stage) -> Path:
+    """An empty mount point on a local disk, and a share below it."""
+    if not mount_of(str(stage.home)).is_own:
+        pytest.skip("needs a temporary directory on a local disk")
+    (stage.home / "volume").mkdir()
+    configure(stage, f"[docs]\n\tpath = {stage.home}/volume/docs\n")
+    return stage.home / "volume"
+
+
+def test_a_share_below_a_bare_mount_point_fails_the_check(stage: Stage, volume: Path) -> None:
+    (volume / ".ctdb").mkdir()
+    status, said = monitor_without_session(stage)
+    assert (status, said.endswith(f"'{volume}' is empty; is its file system mounted?\n")) == (1, True)
+
+
+def test_smbd_does_not_start_on_the_local_disk_below_a_mount_of_fstab(stage: Stage, volume: Path) -> None:
+    (stage.base / "fstab").write_text(f"# the cluster\nhost:/nas {volume} glusterfs _netdev 0 0\n")
+    assert run(stage, "startup", CTDB_SERVICE_SMB="smb") == (0, ""), (
+        "it refuses this share, and serves others"
+    )
+    (volume / "docs").mkdir()
+    status, said = run(stage, "startup", CTDB_SERVICE_SMB="smb")
+    assert (status, said.startswith(f"smbd is not started: '{volume}' is not mounted")) == (1, True)
+    assert stage.asked() == ["testparm -v -s", "systemctl stop smb"]
+    (stage.base / "fstab").write_text(f"host:/nas {volume} glusterfs noauto 0 0\n/dev/b /b ext4 rw 0 0\n")
+    assert run(stage, "startup", CTDB_SERVICE_SMB="smb") == (0, "")
 
 
 def test_an_administrator_can_switch_off_the_check_of_shares(stage: Stage) -> None:
@@ -207,14 +227,10 @@ def test_an_administrator_can_switch_off_the_check_of_shares(stage: Stage) -> No
     assert monitor_without_session(stage, CTDB_SAMBA_SKIP_SHARE_CHECK="yes") == (0, "")
 
 
-def test_a_share_removed_from_the_configuration_is_not_missed(stage: Stage) -> None:
-    configure(stage, "[old]\n\tpath = /nowhere\n")
+def test_a_share_removed_from_the_configuration_is_not_missed(stage: Stage, volume: Path) -> None:
     (stage.state / "samba").mkdir()
     (stage.state / "samba" / "smb.conf").write_text((stage.home / "smb.conf").read_text())
-    assert monitor_without_session(stage) == (
-        1,
-        "cannot reach the share directory '/nowhere': No such file or directory\n",
-    )
+    assert monitor_without_session(stage)[0] == 1
     configure(stage)
     assert monitor_without_session(stage) == (0, "")
 
@@ -236,13 +252,15 @@ def test_only_without_a_copy_of_the_configuration_the_event_waits_for_testparm(s
     copy = stage.state / "samba" / "smb.conf"
     wait_until("the copy is new", lambda: "[new]" in copy.read_text(), timeout_s=30)
     stage.stub("testparm", f"cat {stage.home}/smb.conf")
-    assert monitor_without_session(stage)[0] == 1
+    assert "'/nowhere'" in monitor_without_session(stage)[1]
 
 
 def test_an_unreadable_configuration_is_reported(stage: Stage) -> None:
     stage.stub("testparm", "echo 'Load smb config' >&2; echo 'Unknown parameter' >&2; exit 1")
-    said = "cannot run 'testparm -v -s': exit status 1: Unknown parameter\n"
-    assert run(stage, "monitor") == (1, said)
+    said = "TROUBLE: cannot run 'testparm -v -s': exit status 1: Unknown parameter\n"
+    assert run(stage, "monitor") == (0, said)
+    stage.stub("systemctl", "exit 3")
+    assert run(stage, "monitor") == (1, f"{said}cannot reach smbd: it does not run\n")
 
 
 def test_an_older_copy_is_used_and_reported(stage: Stage) -> None:
@@ -251,7 +269,8 @@ def test_an_older_copy_is_used_and_reported(stage: Stage) -> None:
     trouble = stage.state / "samba" / "smb.conf.trouble"
     assert monitor_without_session(stage) == (0, "")
     wait_until("testparm has failed", trouble.exists, timeout_s=30)
-    said = "cannot read Samba's configuration, an older copy is used: Unknown parameter; exit status 1\n"
+    said = "TROUBLE: cannot read Samba's configuration, an older copy is used: "
+    said += "Unknown parameter; exit status 1\n"
     before = trouble.stat().st_ino
     assert monitor_without_session(stage) == (0, said)
     wait_until("it has failed again", lambda: trouble.stat().st_ino != before, timeout_s=30)
@@ -281,8 +300,16 @@ def test_only_local_directories_are_checked() -> None:
         '[a]\n\tpath = "/a b"\n[a2]\n\tpath = /a b\n[off]\n\tpath = /off\n\tavailable = No\n'
         "[gluster]\n\tpath = /\n\tvfs objects = acl_xattr glusterfs\n[fuse]\n\tpath = /fuse\n"
         "\tvfs objects = glusterfs_fuse\n[home]\n\tpath = /home/%S\n[none]\n\tcomment = path = /x\n"
+        "[ceph]\n\tpath = /in\n\tvfs objects = acl_xattr, ceph\n"
+        "[new]\n\tpath = /in\n\tvfs objects = ceph_new\n"
+        "[open]\n\tpath = /open\n\tread only = No\n"
     )
-    assert list(SambaConfiguration.parse(text).share_directories()) == ["/a b", "/fuse"]
+    assert SambaConfiguration.parse(text).shares() == [
+        Share("/a b"),
+        Share("/fuse"),
+        Share("/home", is_parent=True),
+        Share("/open", is_writable=True),
+    ]
 
 
 # -- options ---------------------------------------------------------------------------------------
@@ -298,8 +325,12 @@ def test_only_local_directories_are_checked() -> None:
     ],
 )
 def test_a_broken_option_gives_one_line(stage: Stage, option: str, value: str, rule: str) -> None:
-    said = f"cannot use {option}='{value}' of '{stage.base}/script.options': {rule}\n"
-    assert run(stage, "monitor", **{option: value}) == (1, said)
+    said = f"TROUBLE: cannot use {option}='{value}' of '{stage.base}/script.options': {rule}\n"
+    with listening() as (_, port):
+        options = {"CTDB_SAMBA_CHECK_PORTS": port, "CTDB_SAMBA_CHECK_SESSION": "no", option: value}
+        assert run(stage, "monitor", **options) == (0, said)
+    stage.stub("systemctl", "exit 3")
+    assert run(stage, "monitor", **options)[0] == 1, "it does not hide a dead smbd"
 
 
 @pytest.mark.parametrize("option", ["CTDB_SAMBA_SKIP_SHARE_CHECK", "CTDB_SAMBA_CHECK_SESSION"])
@@ -309,12 +340,12 @@ def test_a_switch_is_yes_or_no(stage: Stage, option: str) -> None:
         status, said = run(stage, "monitor", CTDB_SAMBA_CHECK_PORTS=port, **options)
     rule = "it must be 'yes' or 'no'"
     assert (status, said) == (
-        1,
-        f"cannot use {option}='perhaps' of '{stage.base}/script.options': {rule}\n",
+        0,
+        f"TROUBLE: cannot use {option}='perhaps' of '{stage.base}/script.options': {rule}\n",
     )
 
 
 def test_a_configuration_without_ports_is_reported(stage: Stage) -> None:
     configure(stage, ports="")
     said = "cannot check smbd: 'smb ports' of its configuration names none; set CTDB_SAMBA_CHECK_PORTS\n"
-    assert run(stage, "monitor") == (1, said)
+    assert run(stage, "monitor") == (0, f"TROUBLE: {said}")

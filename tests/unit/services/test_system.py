@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import os
 import re
-import signal
 from pathlib import Path
 
 import psutil
 import pytest
 
+from ctdbpy.services import checks
 from tests.unit.services.stand import Stand
 
 FILE_SYSTEMS = "CTDB_MONITOR_FILESYSTEM_USAGE"
@@ -101,30 +100,21 @@ def test_a_missing_file_system_counts_if_it_has_a_limit(stand: Stand) -> None:
     gone = stand.directory / "gone"
     reason = f"cannot reach the directory '{gone}': No such file or directory\n"
     done = stand.run("05.system", "monitor", **quiet(**{FILE_SYSTEMS: f"{gone}:90"}))
-    assert (done.status, done.said) == (0, f"WARNING: {reason}")
+    assert (done.status, done.said) == (0, f"TROUBLE: {reason}")
     done = stand.run("05.system", "monitor", **quiet(**{FILE_SYSTEMS: f"{gone}:90:95"}))
     assert (done.status, done.said) == (1, reason)
 
 
 def test_a_file_system_that_hung_is_not_checked_again(stand: Stand) -> None:
-    # The remains of an earlier event: a process that has not ended.
-    child = os.fork()
-    if child == 0:
-        signal.pause()
-        os._exit(0)
-    try:
-        ticks = Path(f"/proc/{child}/stat").read_text().rpartition(")")[2].split()[19]
-        note = stand.state / "system" / str(stand.directory).strip("/").replace("/", "-") / "hung-check"
-        note.parent.mkdir(parents=True)
-        note.write_text(f"{child} {ticks} {stand.directory}")
-        done = stand.run("05.system", "monitor", **quiet(**{FILE_SYSTEMS: f"{stand.directory}::100 /::0"}))
-        assert done.status == 1
-        # The other file system is checked nevertheless.
-        assert f"cannot reach the directory '{stand.directory}': its file system still hangs; " in done.said
-        assert "file system '/' is at" in done.said
-    finally:
-        os.kill(child, signal.SIGKILL)
-        os.waitpid(child, 0)
+    # The remains of an earlier event: a process that has not ended, and keeps its lock.
+    keep = stand.state / "system" / str(stand.directory).strip("/").replace("/", "-")
+    keep.mkdir(parents=True)
+    with checks.locked(keep / "directory-check"):
+        done = stand.run("05.system", "monitor", **quiet(**{FILE_SYSTEMS: f"{stand.directory}:90 /::0"}))
+    trouble, reason = done.said.splitlines()
+    assert trouble == f"TROUBLE: cannot reach the directory '{stand.directory}': its file system still hangs"
+    # The other file system is checked nevertheless.
+    assert (done.status, reason.startswith("file system '/' is at")) == (1, True)
 
 
 @pytest.mark.parametrize(
@@ -141,5 +131,7 @@ def test_a_file_system_that_hung_is_not_checked_again(stand: Stand) -> None:
 )
 def test_a_broken_option_gives_one_clear_line(stand: Stand, option: str, value: str) -> None:
     done = stand.run("05.system", "monitor", **quiet(**{option: value}))
-    assert done.status == 1
-    assert re.match(rf"cannot use {option}='{re.escape(value)}' of '.*/script.options': .*\n$", done.said)
+    assert done.status == 0
+    assert re.match(
+        rf"TROUBLE: cannot use {option}='{re.escape(value)}' of '.*/script.options': .*\n$", done.said
+    )

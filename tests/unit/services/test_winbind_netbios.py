@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from tests.unit.services.stage import Stage
 
 # The script, its option for the service's name, the program that checks the service, and the expected call.
 WINBIND = ("49.winbind", "CTDB_SERVICE_WINBIND", "wbinfo", "wbinfo --ping")
-NETBIOS = ("48.netbios", "CTDB_SERVICE_NMB", "smbcontrol", "smbcontrol -t 8 nmbd ping")
+NETBIOS = ("48.netbios", "CTDB_SERVICE_NMB", "smbcontrol", "smbcontrol -t 3600 nmbd ping")
 BOTH = pytest.mark.parametrize(("script", "option", "tool", "call"), [WINBIND, NETBIOS])
 
 
@@ -50,6 +51,20 @@ def test_a_service_that_does_not_answer_is_reported(
 ) -> None:
     stage.stub(tool, "echo 'could not ping it' >&2; exit 1")
     assert stage.run(script, "monitor") == (1, f"cannot run '{call}': exit status 1: could not ping it\n")
+
+
+@pytest.mark.long
+@BOTH
+def test_the_check_waits_for_a_slow_service(
+    stage: Stage, script: str, option: str, tool: str, call: str
+) -> None:
+    fifo = stage.home / "go"
+    os.mkfifo(fifo)
+    stage.stub(tool, f"read line <{fifo}")
+    with stage.start(script, "monitor") as process:
+        said = process.stdout.readline()
+        fifo.write_text("go\n")
+    assert (process.returncode, said.startswith("waiting for ")) == (0, True)
 
 
 @BOTH

@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Health checks with the real smbd and NFS-Ganesha, on a node that has no better one to give way to."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.services import Cluster, Samba
+from tests.cluster.nfs_stage import ROOT, for_this_release
+
+LIMIT_S = 90
+VERSION_4_ONLY = """NFS_CORE_PARAM { Enable_NLM = false; Enable_RQUOTA = false; Protocols = 4; }
+NFSv4 { Graceless = true; RecoveryRoot = /var/lib/ctdb/nfs/ganesha; Server_Scope = "lab"; }
+EXPORT { Export_Id = 1; Filesystem_Id = 77.1; Path = /cluster/share; Pseudo = /share; Protocols = 4;
+    Access_Type = RW; SecType = sys; FSAL { Name = VFS; } }
+"""
+
+
+class Node:
+    """The only node of a lab, with one event script."""
+
+    def __init__(self, lab: Lab, script: str, interval_s: int = 2, **options: str) -> None:
+        self.lab, self.script = lab, script
+        self.cluster = Cluster(
+            lab,
+            "ctdbpy",
+            scripts=[script],
+            options=options,
+            tunables={"MonitorInterval": interval_s},
+            cluster_lock=False,
+            patient=True,
+        )
+        self.cluster.configure()
+        Samba(lab).configure()
+
+    def start(self) -> None:
+        self.cluster.start("n0")
+        self.cluster.wait_healthy()
+
+    def run(self, line: str) -> subprocess.CompletedProcess[str]:
+        return self.lab.run("n0", ["sh", "-c", line], timeout_s=LIMIT_S, check=False)
+
+    def monitor(self) -> tuple[int, str]:
+        done = self.run(f"CTDB_BASE=/etc/ctdb /etc/ctdb/events/legacy/{self.script}.script monitor")
+        return done.returncode, done.stdout + done.stderr
+
+    def wait_logged(self, text: str) -> None:
+        wait_until(f"logged: {text}", lambda: text in self.cluster.log("n0").read_text(), timeout_s=LIMIT_S)
+
+    def wait_listening(self, port: int, *, listens: bool) -> None:
+        def is_so() -> bool:
+            return bool(self.run(f"ss -Hltn sport = {port}").stdout) == listens
+
+        wait_until(f"port {port} listens: {listens}", is_so, timeout_s=LIMIT_S, pause_s=0.2)
+
+    def lose_the_mount(self) -> None:
+        """Unmount /cluster. The local disk below has the share's directory, too."""
+        line = "mkdir /tmp/kept; mount --bind /cluster /tmp/kept; umount -l /cluster; mkdir /cluster/share"
+        self.lab.shell("n0", line)
+
+    def mount_again(self) -> None:
+        self.lab.shell("n0", "mount --bind /tmp/kept /cluster")
+
+
+@pytest.fixture
+def lab() -> Iterator[Lab]:
+    with Lab(nodes=1, clients=0) as lab:
+        yield lab
+
+
+def test_a_share_is_never_served_from_the_local_disk_and_comes_back_with_its_mount(lab: Lab) -> None:
+    node = Node(lab, "50.samba")
+    node.start()
+    # From now on an earlier script fails, so no `monitor` event reaches 50.samba.
+    earlier = lab.path("n0", "/etc/ctdb/events/legacy/49.own.script")
+    earlier.write_text('#!/bin/sh\n[ "$1" != monitor ]\n')
+    earlier.chmod(0o755)
+    node.wait_logged("49.own failed")
+    node.lose_the_mount()
+    node.wait_listening(445, listens=False)
+    status, said = node.monitor()
+    assert (status, said.startswith("smbd is stopped: '/cluster' is not mounted")) == (1, True)
+    node.mount_again()
+    node.wait_listening(445, listens=True)
+    assert node.monitor() == (0, "")
+
+
+@pytest.mark.long
+def test_a_renamed_share_is_a_warning_and_a_read_only_one_a_fault(lab: Lab) -> None:
+    node = Node(lab, "50.samba")
+    node.start()
+    lab.shell("n0", "mv /cluster/share /cluster/renamed")
+    trouble = "50.samba: cannot reach the share directory '/cluster/share'"
+    node.wait_logged(trouble.replace(": ", ": TROUBLE: "))
+    status = f"PYTHONPATH={ROOT} {sys.executable} -c 'from ctdbpy.cli.ctdbctl import main; main()' status"
+    assert node.run(status).stdout.startswith(f"WARNING: node 0: {trouble}")
+    assert node.cluster.tool("n0", "nodestatus").returncode == 0
+    lab.shell("n0", "mv /cluster/renamed /cluster/share; mount -o remount,bind,ro /cluster")
+    node.wait_logged("cannot write to the share directory '/cluster/share': its file system is read-only")
+    assert node.monitor()[0] == 1
+
+
+@pytest.mark.long
+def test_smbd_is_healthy_with_any_dialect_encryption_and_access_rule(lab: Lab) -> None:
+    node = Node(lab, "50.samba", interval_s=600)
+    node.start()
+    for options in (
+        {"server smb encrypt": "desired", "map to guest": "bad user"},
+        {"server smb encrypt": "required", "server signing": "mandatory", "restrict anonymous": "2"},
+        {"server min protocol": "SMB3"},
+        {"server max protocol": "SMB2_02"},
+        {"server min protocol": "NT1", "server max protocol": "NT1"},
+        {"hosts deny": "ALL 127.0.0.1"},
+        {"smb ports": "139"},
+    ):
+        samba = Samba(lab, options=options)
+        samba.configure()
+        lab.shell("n0", "CTDB_BASE=/etc/ctdb /etc/ctdb/events/legacy/50.samba.script startup")
+        assert node.monitor() == (0, ""), options
+
+
+@pytest.mark.long
+def test_a_stalled_file_system_fails_no_check() -> None:
+    with Lab(nodes=1, clients=0, cluster="fuse") as lab:
+        node = Node(lab, "50.samba", CTDB_SAMBA_CHECK_TIMEOUT="1")
+        node.start()
+        node.cluster.tool("n0", "setvar", "EventScriptTimeout", "5")
+        lab.pause_cluster_directory()
+        try:
+            node.wait_logged("waiting for the share directory '/cluster/share'' (3 of 20 timeouts")
+        finally:
+            lab.resume_cluster_directory()
+        assert node.monitor()[0] == 0
+        assert "OK -> UNHEALTHY" not in node.cluster.log("n0").read_text()
+
+
+@pytest.mark.long
+def test_ganesha_for_version_4_only_is_healthy_and_follows_its_mount(lab: Lab) -> None:
+    node = Node(lab, "60.nfs", CTDB_NFS_SERVER="ganesha")
+    etc = lab.path("n0", "/etc")
+    (etc / "ganesha").mkdir(exist_ok=True)
+    (etc / "ganesha" / "ganesha.conf").write_text(for_this_release(VERSION_4_ONLY))
+    (etc / "mtab").unlink(missing_ok=True)
+    (etc / "mtab").write_text("cluster /cluster ext4 rw 0 0\n")
+    lab.shell("n0", "mkdir -p /run/dbus /run/rpcbind /var/lib/ctdb/nfs/ganesha; dbus-daemon --system --fork")
+    node.start()
+    node.wait_listening(2049, listens=True)
+    assert node.monitor() == (0, ""), "with Debian's check files, which ask for version 3"
+    shutil.rmtree(etc / "ctdb" / "nfs-checks.d", ignore_errors=True)
+    assert node.monitor() == (0, "")
+    node.lose_the_mount()
+    node.wait_listening(2049, listens=False)
+    node.wait_logged("the NFS server is stopped: '/cluster' is not mounted")
+    node.mount_again()
+    node.wait_listening(2049, listens=True)
+    node.cluster.wait_healthy()
