@@ -61,6 +61,8 @@ cdef struct Peer:
     # Time of its last datagram, and when the daemon was last told about `port`.
     int64_t datagram_us
     int64_t port_us
+    # Time of the first heartbeat by its link after that datagram; before `datagram_us` if there is none.
+    int64_t carried_us
     int64_t heard_us
     int64_t progress_us
     int64_t linked_us

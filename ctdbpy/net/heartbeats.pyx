@@ -506,7 +506,12 @@ cdef class Heartbeats:
         """Tell the daemon when a node's heartbeats begin to come only by its link, and when that ends."""
         cdef Peer *peer = &self.peers[pnn]
         cdef Notice *notice
+        # With a cut cable or a paused peer no datagrams arrive either. But then the link delivers nothing, or
+        # delivers its backlog all at once.
+        cdef cbool is_carried = (peer.carried_us > peer.datagram_us
+                                 and peer.heard_us - peer.carried_us >= BLOCKED_US // 2)
         cdef cbool is_blocked = (peer.linked and peer.heard_on_link and SIGHT_LIVE <= peer.sight <= SIGHT_STALLED
+                                 and is_carried
                                  and now_us - max(peer.datagram_us, peer.linked_us, self.resumed_us) >= BLOCKED_US)
         cdef uint8_t port = PORT_BLOCKED if is_blocked else PORT_OPEN
         # A broken link does not prove that datagrams arrive again; only a datagram does.
@@ -718,6 +723,8 @@ cdef class Heartbeats:
         peer.sequence = datagram.sequence
         peer.flags = datagram.flags
         peer.heard_us = now_us
+        if by_link and peer.carried_us <= peer.datagram_us:
+            peer.carried_us = now_us
         peer.is_signed = trust == SIGNED
         self.tell_signed(pnn)
         if peer.linked and not peer.heard_on_link:

@@ -32,6 +32,22 @@ def test_with_a_blocked_port_every_node_keeps_its_lease(pair: Net, ways: set[tup
         assert new == ([("blocked", 1 - pnn, True), ("blocked", 1 - pnn, False)] if pnn in deaf else [])
 
 
+def test_a_cut_cable_is_not_taken_for_a_blocked_port(pair: Net) -> None:
+    for node in pair.nodes:
+        node.set_limits(100 * MS, 100, 2 * S)
+    pair.cut = {(0, 1), (1, 0)}
+    pair.run(7 * S)
+    # After the repair, the link happens to deliver first.
+    pair.cut, pair.blocked = set(), pair.cut
+    pair.run(200 * MS)
+    pair.blocked = set()
+    pair.run(S)
+    assert pair.port_events(0) == pair.port_events(1) == []
+    pair.blocked = {(1, 0)}
+    pair.run(7 * S)
+    assert pair.port_events(0) == [("blocked", 1, True)]
+
+
 def test_a_port_blocked_from_the_start_does_not_replace_heartbeats_by_keepalives() -> None:
     net = Net(2)
     net.blocked = {(0, 1), (1, 0)}
