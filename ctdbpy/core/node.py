@@ -342,7 +342,7 @@ class Node:
             f"address {state.own.address}, configuration {config.source or 'unknown'}, "
             f"robust mutexes {'on' if config.mutexes else 'off'}",
         )
-        state.set_tunables(state.tunables)
+        state.set_tunables(state.given_tunables)
         state.records.set_nodes(tuple(int(node.flags) for node in state.nodes))
         state.records.set_recovery(True)
         state.set_map(state.generation, state.lmasters)

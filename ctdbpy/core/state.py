@@ -39,6 +39,7 @@ from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.lock_holders import LockHolders
 from ctdbpy.wire.profiles import Profile
 from ctdbpy.wire.structures import Connection, Timeval
+from ctdbpy.wire.timeouts import extended, link_allowance_s, short_watchdog_text
 from ctdbpy.wire.tunables import Tunables
 
 #: States of a node that takes no part any more, even if its link is up.
@@ -241,7 +242,11 @@ class State:
         self.lmasters = tuple(node.pnn for node in config.nodes if not node.deleted)
         self.set_leadership(Leadership())
         self.capabilities = config.capabilities
-        self.tunables = config.tunables
+        #: As the administrator has set them, and as they are in effect (`wire.timeouts`).
+        self.given_tunables = config.tunables
+        self.tunables = extended(config.tunables)
+        #: An earlier, longer `silence_s`, and until when leases of that length may last.
+        self._promised_s = (0.0, 0.0)
         self.log_level = config.log_level
         self.cluster_lock = config.cluster_lock
         #: `failing`: how this leader's recoveries fail, while they do. `unfit`: why it then stopped leading
@@ -485,8 +490,12 @@ class State:
 
     def set_tunables(self, tunables: Tunables) -> None:
         """Use these tunables from now on."""
-        self.tunables = tunables
-        self.records.set_tunables(tunables.pairs())
+        before_s = self.silence_s
+        self.given_tunables, self.tunables = tunables, extended(tunables)
+        if self._set_silence_s < before_s:
+            self._promised_s = (before_s, self.now_s + before_s)
+        self.records.set_tunables(self.tunables.pairs())
+        self.trouble("watchdog timeout", short_watchdog_text(self.config.watchdog_ms // 1000, tunables))
 
     def agree(self, agreement: Agreement) -> None:
         """Follow this agreement from now on."""
@@ -621,8 +630,18 @@ class State:
     @property
     def silence_s(self) -> float:
         """A node that has not been heard for this time is silent, and its lease has certainly ended."""
+        promised_s, until_s = self._promised_s
+        return max(self._set_silence_s, promised_s) if self.now_s < until_s else self._set_silence_s
+
+    @property
+    def _set_silence_s(self) -> float:
         # A little more than the guard's limit, for the guard's ticks and for messages under way.
         return self.tunables.heartbeat_interval * self.tunables.heartbeat_limit / 1000 + 0.02
+
+    @property
+    def link_allowance_s(self) -> int:
+        """What PauseTolerance adds to a timeout that waits for another node and is no tunable."""
+        return link_allowance_s(self.tunables.pause_tolerance)
 
     def remote_lease_s(self, pnn: int) -> float:
         """On the leader: for how many seconds a remote node that gets no more leases may still serve."""

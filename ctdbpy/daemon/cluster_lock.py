@@ -26,9 +26,8 @@ from ctdbpy.daemon.helper_process import HelperProcess
 from ctdbpy.errors import HostError
 from ctdbpy.host.children import Child, Children, split_command
 from ctdbpy.host.lock_helper import HELD, LINE_BYTES_MAX
+from ctdbpy.wire.timeouts import LOCK_KEPT_S, link_allowance_s
 
-#: No cluster file system takes the locks of a node away that has not answered for less than this.
-SLOW_S: Final = 10.0
 #: A daemon that has been stalled for StallLimit counts as dead. Its helper releases the lock this much later.
 STALL_MARGIN_S: Final = 0.5
 STALL_S_MIN: Final = 1.5
@@ -127,7 +126,7 @@ class ClusterLocks:
         spawn: Callable[[str, Coroutine[Any, Any, None]], object],
         *,
         hang_s: float,
-        slow_s: float = SLOW_S,
+        slow_s: float = LOCK_KEPT_S,
         stall_s: float = STALL_S_MIN,
         lease_s: float = LEASE_S,
     ) -> None:
@@ -136,6 +135,8 @@ class ClusterLocks:
         self._step = step
         self._log = log
         self._spawn = spawn
+        self._hang_s = hang_s
+        #: For the helper: HANG and STALL.
         self._limits = (hang_s, stall_s)
         self._slow_s = slow_s
         self._lease_s = lease_s
@@ -163,9 +164,9 @@ class ClusterLocks:
             self._end(idle)
 
     def set_limits(self, tunables: Mapping[str, int]) -> None:
-        """Use a new StallLimit. It applies from the next attempt on, not to a lock that is held."""
+        """Use a new StallLimit and PauseTolerance. A lock that is held gets them with the next ping."""
         stall_s = max(tunables["StallLimit"] / 1000 + STALL_MARGIN_S, STALL_S_MIN)
-        self._limits = (self._limits[0], stall_s)
+        self._limits = (self._hang_s + link_allowance_s(tunables["PauseTolerance"]), stall_s)
 
     def take(self, wanted: TakeLock) -> None:
         """Begin to take or check the lock. `LockAnswered` follows, unless `drop` comes first."""
@@ -384,7 +385,7 @@ class ClusterLocks:
         for helper in list(self._working.values()):
             if isinstance(helper, _FileHelper) and helper.is_held:
                 self._later("ping", PING_INTERVAL_S, self._ping)
-                helper.process.send(b"ping\n")
+                helper.process.send("ping {:g} {:g}\n".format(*self._limits).encode())
 
     def _end(self, helper: _Helper) -> None:
         helper.is_ending = True

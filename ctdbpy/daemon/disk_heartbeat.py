@@ -7,15 +7,17 @@ If the disk hangs, the process is silent. The daemon then judges the disk by how
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from ctdbpy.core import inputs
-from ctdbpy.core.fencing.disk_beats import judge, limit_s
+from ctdbpy.core.fencing.disk_beats import WRITE_S, judge, limit_s
 from ctdbpy.core.inputs import DiskSight, DiskState
 from ctdbpy.daemon.reserved_process import ReservedProcess
 from ctdbpy.host.children import Children
 from ctdbpy.net.fence_orders import Answer, Deed, DiskEnd, DiskHello, DiskSaw, DiskTell, DiskWorked, Message
+from ctdbpy.wire.timeouts import pause_allowance_s
 
 #: How often the time since the last answer of the disk is looked at.
 LOOK_S: Final = 1.0
@@ -37,7 +39,7 @@ class DiskHeartbeat:
     ) -> None:
         self._on_input = on_input
         self._path = path
-        self._threshold = threshold
+        self._given_threshold = self._threshold = threshold
         self._hello = DiskHello(path or "", pnn, realtime)
         self._lease_fd = lease_fd
         self._process = ReservedProcess(
@@ -71,6 +73,11 @@ class DiskHeartbeat:
             self._look_again = None
         self._process.send(DiskEnd())
         self._process.stop("this daemon ends", kills=False)
+
+    def set_limits(self, tunables: Mapping[str, int]) -> None:
+        """Use a new PauseTolerance. Called whenever tunables change."""
+        allowance_s = pause_allowance_s(tunables["PauseTolerance"])
+        self._threshold = self._given_threshold + math.ceil(allowance_s / WRITE_S)
 
     def watch(self, pnn: int) -> None:
         """Read the block of this node, too."""

@@ -58,7 +58,7 @@ class LocalRecords(Engine):
         #: Called with SpinUs whenever tunables change.
         self.set_spin: Callable[[int], None] = lambda spin_us: None
         #: Called with all tunables whenever they change.
-        self.on_tunables: list[Callable[[Mapping[str, int]], None]] = []
+        self.on_tunables: list[Callable[[Mapping[str, int]], object]] = []
         self._reader: Reader | None = None
         self._walks: dict[int, int] = {}
         self.lmasters: tuple[int, ...] = ()

@@ -35,7 +35,7 @@ from ctdbpy.core.quorum import Agreement, Quorum
 from ctdbpy.core.state import FoundDatabase, NodeConfig
 from ctdbpy.daemon.addresses import Addresses, AddressHelper, PretendedAddresses
 from ctdbpy.daemon.agreement_file import AgreementFile
-from ctdbpy.daemon.cluster_lock import SLOW_S, ClusterLocks
+from ctdbpy.daemon.cluster_lock import ClusterLocks
 from ctdbpy.daemon.configuring import (
     ConfigurationFiles,
     core_nodes,
@@ -87,6 +87,7 @@ from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability, RunState
 from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS, SRVID_PROBE_PATH
+from ctdbpy.wire.timeouts import LOCK_KEPT_S, pause_allowance_s, watchdog_timeout_s
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -345,7 +346,7 @@ class _Start:
             tasks.spawn,
             hang_s=configuration.settings.lock_timeout_s,
             # The core tells a hang from any other loss by the stall that comes first.
-            slow_s=min(SLOW_S, configuration.settings.lock_timeout_s / 2),
+            slow_s=min(LOCK_KEPT_S, configuration.settings.lock_timeout_s / 2),
         )
         records.on_tunables.append(cluster_locks.set_limits)
         fencer = Fencer(children, realtime=configuration.settings.realtime_scheduling and not paths.test_mode)
@@ -388,6 +389,11 @@ class _Start:
             only_privileged=configuration.settings.privileged_ports_only,
             security=configuration.settings.link_security,
         )
+        records.on_tunables += [
+            links.set_limits,
+            disk.set_limits,
+            lambda tunables: notifier.extend_watchdog(pause_allowance_s(tunables["PauseTolerance"])),
+        ]
         events = self._events(children, tasks)
         long_waits = LongWaits(
             lambda: (*waiters.waits(), *workers.waits()),
@@ -468,8 +474,9 @@ class _Start:
         settings = self.configuration.settings
         if settings.watchdog is None:
             return None, ""
+        tolerance_s = self.configuration.tunables.pause_tolerance
         try:
-            found = arm(settings.watchdog, settings.watchdog_timeout_s)
+            found = arm(settings.watchdog, watchdog_timeout_s(settings.watchdog_timeout_s, tolerance_s))
         except HostError as error:
             log.error("%s; nodes that lose this one wait until it is fenced in another way", error)
             return None, str(error)

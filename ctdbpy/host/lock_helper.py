@@ -8,7 +8,7 @@ other.
 Lines from the daemon                       answers
 take SLOW HANG STALL PATH                   `0 [VALUE]` held, `1` another process has it, `3 TEXT` error
 look PATH                                   the same without taking it: `0` means that the lock is free
-ping                                        none; must keep coming while the lock is held
+ping [HANG STALL]                           none; must keep coming while the lock is held
 write VALUE                                 `written`, or `written TEXT` with the error
 
 A holder can leave a number for the next holders, as in the value block of a DLM lock. It is the file's
@@ -209,6 +209,8 @@ def _watch(connection: socket.socket, checker: socket.socket, path: str, limits:
                 if line.startswith(b"write "):
                     # The checker writes, because this process must never wait for the file system.
                     checker.send(line.removeprefix(b"write "))
+                elif line.startswith(b"ping "):
+                    hang_s, stall_s = map(float, line.split()[1:])
         if words in ready:
             text = checker.recv(LINE_BYTES_MAX).decode(errors="replace")
             if text.startswith("written"):

@@ -21,6 +21,7 @@ class Notifier:
         self.watchdog_s = watchdog_s
         """If `alive()` is not called for this long, the daemon counts as hung. None: there is no watchdog."""
         self._address = _kernel_address(address)
+        self._extension_s = 0.0
 
     @classmethod
     def take(cls, environ: MutableMapping[str, str]) -> Notifier:
@@ -49,6 +50,13 @@ class Notifier:
     def alive(self) -> bool:
         """Show the watchdog that the daemon is alive. Call this at half of `watchdog_s`."""
         return self._send("WATCHDOG=1")
+
+    def extend_watchdog(self, seconds: float) -> bool:
+        """Have the watchdog wait this much longer than the unit says. Only a change is sent."""
+        if self.watchdog_s is None or seconds == self._extension_s:
+            return False
+        self._extension_s = seconds
+        return self._send(f"WATCHDOG_USEC={round((self.watchdog_s + seconds) * 1e6)}")
 
     def _send(self, message: str) -> bool:
         if self._address is None:

@@ -27,7 +27,8 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -40,10 +41,12 @@ from ctdbpy.net.peers import RETRY_FIRST_S, Peer
 from ctdbpy.net.ports import PRIVILEGED_PORTS
 from ctdbpy.net.saying import SAY_STRANGERS_AGAIN_S, Sayings
 from ctdbpy.net.security import Security
+from ctdbpy.net.tcp_info import tcp_info
 from ctdbpy.net.tls import HandshakeError, TlsConnection
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates
 from ctdbpy.wire.mtu import MtuFault
+from ctdbpy.wire.timeouts import link_allowance_s
 
 RETRY_LAST_S: Final = 1.0
 #: A link that was up for this long is rebuilt at once. One that breaks sooner is rebuilt after a delay.
@@ -67,9 +70,12 @@ CHANGE_S: Final = 5.0
 #: The record engine's text for a connection that the other side has closed in the orderly way.
 CLOSED: Final = "closed by the other side"
 
-#: A peer is gone if its machine acknowledges nothing for this time. If only its daemon hangs, the core's
-#: keepalives notice that.
+#: A peer is gone if its machine acknowledges nothing for this time, which PauseTolerance extends. If only its
+#: daemon hangs, the core's keepalives notice that.
 SILENCE_MS: Final = 10_000
+#: The longest wait between two retransmissions, from Linux 6.15 on: the option, its least value and default.
+_TCP_RTO_MAX_MS: Final = 44
+_RTO_MAX_MS: Final = (1000, 120_000)
 _OPTIONS: Final = (
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
     # Each of the two connections carries data in one direction only. With quick acknowledgements, the
@@ -80,7 +86,6 @@ _OPTIONS: Final = (
     (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 3),
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 2),
     (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
-    (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS),
 )
 
 
@@ -138,6 +143,8 @@ class Links:
         self._tell_keys = tell_keys
         self._probe = probe
         self._unanswered = unanswered
+        self._link_fd = link_fd
+        self._allowance_s = 0
         self._log = log
         self._spawn = spawn
         self._only_privileged = only_privileged
@@ -173,6 +180,17 @@ class Links:
         self.path_mtu.stop()
         for peer in self._peers.values():
             peer.stop()
+
+    def set_limits(self, tunables: Mapping[str, int]) -> None:
+        """Use a new PauseTolerance, also for the connections that exist. Called whenever tunables change."""
+        before_s, self._allowance_s = self._allowance_s, link_allowance_s(tunables["PauseTolerance"])
+        if self._allowance_s == before_s:
+            return
+        for link_id in self._owners:
+            # The record engine may have closed the connection.
+            if (fd := self._link_fd(link_id)) >= 0:
+                with suppress(OSError), socket.fromfd(fd, socket.AF_INET, socket.SOCK_STREAM) as connection:
+                    self._set_timeouts(connection, resets=True)
 
     def want(self, pnn: int, address: str) -> None:
         """Keep up a link to this node from now on."""
@@ -399,7 +417,10 @@ class Links:
         peer = self._peers[caller.pnn]
         if not peer.is_up:
             return
-        if max(self._unanswered(peer.outgoing), self._unanswered(peer.incoming)) >= UNANSWERED_MAX:
+        unanswered = max(self._unanswered(peer.outgoing), self._unanswered(peer.incoming))
+        # After a tolerated gap, a live link has unanswered retransmissions, too. A host that has restarted
+        # resets the link at the next one.
+        if unanswered >= UNANSWERED_MAX and not self._allowance_s:
             self._tear_down(peer, f"{peer.address} connected again, and the old link is dead")
         elif self._now_s() - caller.since_s >= CALLER_WAITS_S and not caller.is_next:
             why = "the link is secure, and it is not" if caller.has_spoken else "it sent no packet"
@@ -594,6 +615,7 @@ class Links:
         try:
             for level, option, value in _OPTIONS:
                 connection.setsockopt(level, option, value)
+            self._set_timeouts(connection)
         except OSError:
             connection.close()
             raise
@@ -602,6 +624,24 @@ class Links:
         self._owners[link_id] = (pnn, outgoing)
         self._on_connection(link_id, pnn, outgoing, connection.detach(), tls)
         return link_id
+
+    def _set_timeouts(self, connection: socket.socket, *, resets: bool = False) -> None:
+        """Let a connection outlast the gaps that are tolerated, and go on soon after them. Raises OSError.
+
+        resets: it may have had other timeouts before.
+        """
+        timeout_ms = SILENCE_MS + 1000 * self._allowance_s
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+        if not self._allowance_s and not resets:
+            return
+        least_ms, default_ms = _RTO_MAX_MS
+        # On a WAN link, an acknowledgement must have time to arrive.
+        wanted_ms = max(least_ms, 4 * tcp_info(connection.fileno()).rtt_us // 1000)
+        # Older kernels do not have the option. The allowance covers their backoff.
+        with suppress(OSError):
+            connection.setsockopt(
+                socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, wanted_ms if self._allowance_s else default_ms
+            )
 
     @staticmethod
     def _now_s() -> float:

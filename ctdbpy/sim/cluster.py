@@ -104,6 +104,7 @@ class Cluster:
         remote: int = 0,
         everyday: bool = False,
         nesting: bool = False,
+        pause_tolerance_s: int = 0,
     ) -> None:
         """Make the machines. `boot` starts the daemons.
 
@@ -122,6 +123,7 @@ class Cluster:
                 Between faults, clients work more slowly.
             nesting: Some programs hold a record of one database while they use another.
             is_patient: Bans and steps of recoveries may last as long as in production, see `PATIENT`.
+            pause_tolerance_s: The tunable PauseTolerance.
         """
         self.world = World(seed, saves_work=everyday)
         self.network = Network(self.world)
@@ -136,7 +138,7 @@ class Cluster:
         self._is_nesting = nesting
         self._programs: list[Program] = []
         self._db_id = db_id_of(DATABASE)
-        self._tunables = Tunables()
+        self._tunables = Tunables(pause_tolerance=pause_tolerance_s)
         for name, value in (*TUNABLES, *(PATIENT if is_patient else ())):
             self._tunables = self._tunables.replaced(name, value)
         self._quorum = None if resizing else self.quorum

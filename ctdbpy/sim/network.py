@@ -79,6 +79,8 @@ class Network:
         self._blocked: set[tuple[int, int]] = set()
         self._flaky: set[tuple[int, int]] = set()
         self.mtus = PathMtus(world, self)
+        #: After a gap, TCP stays silent for as long again.
+        self.has_worst_backoff = False
         #: Nodes at the remote site. They are near each other, and far from all others.
         self.remote: frozenset[int] = frozenset()
         #: By (node, peer): until when the node refuses connections to and from the peer.
@@ -157,7 +159,8 @@ class Network:
             connection.unacknowledged = 0
             if connection.held:
                 waited_s = self._world.now_s - connection.held_since_s
-                self._resend_later(connection, self._world.random.uniform(0.0, min(waited_s, 2.0)))
+                backoff_s = self._world.random.uniform(0.0, min(waited_s, 2.0))
+                self._resend_later(connection, waited_s if self.has_worst_backoff else backoff_s)
 
     def reaches(self, source: int, target: int) -> bool:
         """True if the target's kernel accepts a connection from the source."""
@@ -398,7 +401,8 @@ class Network:
                 if connection.held and connection.held_since_s == since_s and connection.out_open:
                     self._tear_down(connection.source, connection.target, "timed out")
 
-            self.nodes[connection.source].later(SILENCE_S, give_up)
+            node = self.nodes[connection.source]
+            node.later(SILENCE_S + node.node.state.link_allowance_s, give_up)
         connection.held.append(data)
 
     def _resend_later(self, connection: _Connection, seconds: float) -> None:

@@ -124,6 +124,7 @@ class Tunables(Structure):
     ip_alloc_algorithm: int = 2
     allow_mixed_versions: int = 0
     # Ours.
+    pause_tolerance: int = 0
     heartbeat_interval: int = 100
     heartbeat_limit: int = 5
     stall_limit: int = 2000
@@ -181,6 +182,9 @@ def find_tunable(name: str) -> TunableSpec | None:
     return _BY_NAME.get(name.lower())
 
 
+#: Nodes accept no lease of more than 600 s.
+PAUSE_TOLERANCE_MAX_S: Final = 300
+
 _LAYOUT: Final = struct.Struct("=62I")
 _DEFAULTS: Final[dict[str, int]] = {
     entry.name: entry.default for entry in fields(Tunables) if isinstance(entry.default, int)
@@ -217,6 +221,7 @@ _BOUNDS: Final = {
     "RecordHoldUs": (0, 1_000_000),
     "RecordReliefUs": (0, 1_000_000),
     "SpinUs": (0, 10_000),
+    "PauseTolerance": (0, PAUSE_TOLERANCE_MAX_S),
 }
 
 
@@ -407,6 +412,13 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
 
 #: Our own tunables.
 OWN_TUNABLES: Final[tuple[TunableSpec, ...]] = (
+    _live(
+        "PauseTolerance",
+        "pause_tolerance",
+        "s",
+        "that a host may be paused, or the private network silent, without a failover; it extends the "
+        "other timeouts, and delays the failover of a dead host",
+    ),
     _live("HeartbeatInterval", "heartbeat_interval", "ms", "between heartbeats to each node"),
     _live(
         "HeartbeatLimit", "heartbeat_limit", "intervals", "without a heartbeat until a node counts as silent"

@@ -25,19 +25,20 @@ def _set(components: Components, _request: Request, wanted: TunableValue) -> Rep
         return refuse(f"tunable {spec.name!r} is obsolete", _OBSOLETE)
     if problem := spec.why_not(wanted.value):
         return refuse(f"cannot set {spec.name!r}: {problem}")
-    before = components.state.tunables
+    state = components.state
+    before = state.given_tunables
     after = before.replaced(wanted.name, wanted.value)
     # A conflict that the node has started with may take several steps to solve.
     if after.conflict() and not before.conflict():
         return refuse(f"cannot set {spec.name!r}: {after.conflict()}")
-    components.state.set_tunables(after)
+    state.set_tunables(after)
     return OK
 
 
 def _get(components: Components, _request: Request, name: str) -> Reply:
     if find_tunable(name) is None:
         return refuse(f"there is no tunable {name!r}", _UNKNOWN)
-    return Reply(data=U32.pack(components.state.tunables.get(name)))
+    return Reply(data=U32.pack(components.state.given_tunables.get(name)))
 
 
 def _list(_components: Components, _request: Request, _value: None) -> Reply:
@@ -45,7 +46,7 @@ def _list(_components: Components, _request: Request, _value: None) -> Reply:
 
 
 def _get_all(components: Components, _request: Request, _value: None) -> Reply:
-    return Reply(data=components.state.tunables.pack())
+    return Reply(data=components.state.given_tunables.pack())
 
 
 HANDLERS: dict[Control, Handler] = {

@@ -29,6 +29,8 @@ CHANGED_INTERVAL_S: Final = 5.0
 #: Time to the next try after an event was cancelled. The event that it gave way to ends soon, and the health
 #: is not known yet.
 CANCELLED_INTERVAL_S: Final = 0.5
+#: The shortest timeout that a script's check can have. A quicker failure is not caused by a pause.
+SLOW_FAILURE_S: Final = 1.0
 
 #: Why a node is healthy.
 _ALL_WELL: Final = "no event script reports a problem"
@@ -61,6 +63,8 @@ class Health:
         self._timeouts = 0
         self._complaint = ""
         self._disk_lost = ""
+        #: Since when `monitor` has failed slowly each time, None if the last one did not.
+        self._slow_since_s: float | None = None
 
     # -- timing -------------------------------------------------------------------------------
 
@@ -139,6 +143,7 @@ class Health:
 
     async def _look(self) -> None:
         state = self._state
+        began_s = state.now_s
         result = await self._events.run("monitor")
         self._is_busy = False
         if state.runstate is not RunState.RUNNING:
@@ -148,6 +153,10 @@ class Health:
             state.log(LogLevel.INFO, result.text)
             self._due_s = state.now_s + CANCELLED_INTERVAL_S
             return
+        if self._may_be_pause(result, began_s):
+            state.log(LogLevel.NOTICE, f"{result.text} (checking again, because of PauseTolerance)")
+            self._due_s = state.now_s + CANCELLED_INTERVAL_S
+            return
         if self._judge(result):
             self._interval_s = CHANGED_INTERVAL_S
             # Upstream's leader moves addresses at this request. Ours also reacts to the changed flag.
@@ -155,6 +164,16 @@ class Health:
             state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
         self._due_s = state.now_s + self._interval_s
         self._interval_s = min(2 * self._interval_s, max(state.tunables.monitor_interval, 1))
+
+    def _may_be_pause(self, result: EventResult, began_s: float) -> bool:
+        """True if a check may have timed out only because of a pause or a network gap that is tolerated."""
+        state = self._state
+        if result.is_good or state.now_s - began_s < SLOW_FAILURE_S:
+            self._slow_since_s = None
+            return False
+        if self._slow_since_s is None:
+            self._slow_since_s = state.now_s
+        return state.now_s - self._slow_since_s < state.link_allowance_s
 
     def _judge(self, result: EventResult) -> bool:
         """Set this node's health by the result of `monitor`. Returns True if it has changed."""

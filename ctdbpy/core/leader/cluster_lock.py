@@ -18,6 +18,7 @@ from ctdbpy.core.procedures import Promise
 from ctdbpy.core.roles import Role
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.profiles import holds, seen
+from ctdbpy.wire.timeouts import LOCK_KEPT_S
 
 #: Waits between attempts to take the lock. The last one repeats.
 RETRY_WAITS_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8)
@@ -116,6 +117,8 @@ class ClusterLock:
         #: The generation that the lock file had when this node took it; None if the lock cannot keep one.
         self.value: int | None = None
         self._writes: list[Promise[None]] = []
+        #: After a long pause: by when this node knows whether it has lost a link meanwhile.
+        self._unsure_until_s = 0.0
 
     @property
     def name(self) -> str:
@@ -219,10 +222,17 @@ class ClusterLock:
         """This host was paused. If the others have given it up, the file system may have done so, too."""
         if self._state.policy.lock_decides and seconds >= self._state.silence_s:
             self.retake(f"this host was paused for {seconds:.2f} s")
+        if self._state.policy.lock_decides and LOCK_KEPT_S <= seconds < self._state.silence_s:
+            # The others have waited, but the file system may not have. Only a node without a link to this one
+            # would have taken the lock.
+            self._unsure_until_s = self._state.now_s + self._state.silence_s
 
     def settle(self) -> None:
         """A stalled lock counts only while all nodes of the main site are linked to this one."""
         state = self._state
+        if state.now_s < self._unsure_until_s and not all(node.is_connected for node in state.main_others()):
+            self._unsure_until_s = 0.0
+            self.retake("this host was paused, and a node that cannot be reached may have it")
         if self.is_program and state.leadership.role is Role.FOLLOWER:
             # A lock program is not checked regularly, so its trouble would outlast the cause. Until a node
             # leads, the failure has to count: otherwise failing nodes would pass the lead around without end.

@@ -235,9 +235,8 @@ class Election:
         if (self._role, state.leader) != (Role.FOLLOWER, leader):
             state.log(LogLevel.NOTICE, f"leader is node {leader}")
         term = self._term_of(leader)
-        self._enter(
-            Role.FOLLOWER, state.config.leader_timeout_s, leader, term if _is_of(term, leader) else None
-        )
+        timeout_s = state.config.leader_timeout_s + state.link_allowance_s
+        self._enter(Role.FOLLOWER, timeout_s, leader, term if _is_of(term, leader) else None)
 
     def step_down(self, reason: str) -> None:
         """Stop leading, or trying to, and call an election. Does nothing in other roles."""

@@ -89,6 +89,10 @@ class LockConsistency:
         #: Since when this node has had no leader but itself, and a lock that is not shown to be shared.
         self._unshown_since_s: float | None = None
         self._reported = ""
+        #: This node has held its lock, or has seen a leader hold it.
+        self._is_proven = False
+        #: How many packets had come from the leader when its lock was first found free.
+        self._packets_when_free: int | None = None
 
     def found_free(self, leader: int, hold: str) -> str:
         """This node could take the lock although `leader` leads.
@@ -102,6 +106,9 @@ class LockConsistency:
             state.lock.view = ""
             text = f"no node holds {self._lock.name}; leader {leader} has to take it first"
             return text if state.policy.needs_lock else ""
+        if self._may_be_dead(leader):
+            state.lock.view = ""
+            return ""
         if self._verdict is Verdict.SUSPECT:
             self._enter(Verdict.WRONG)
         state.lock.view = free(leader, hold, again=bool(state.lock.doubt) and leader != self._doubted_under)
@@ -113,6 +120,10 @@ class LockConsistency:
     def settle(self) -> None:
         """Judge the lock again. Leave the cluster if it is wrong, return if it is right."""
         state = self._state
+        is_held = self._lock.is_held or state.lock.view == seen(state.leader)
+        self._is_proven |= is_held
+        if is_held or self._leader != state.leader:
+            self._packets_when_free = None
         if self._leader != state.leader:
             self._leader, self._leader_since_s = state.leader, state.now_s
             if (
@@ -148,6 +159,20 @@ class LockConsistency:
         self._report_unshown()
 
     # -- judging ----------------------------------------------------------------------------------
+
+    def _may_be_dead(self, leader: int) -> bool:
+        """True until the leader has sent a packet after its lock was found free.
+
+        With PauseTolerance, the file system may release the lock of a dead leader before this node gives that
+        leader up. This node then has the right lock, and must be able to lead.
+        """
+        state = self._state
+        if not (state.tunables.pause_tolerance and self._is_proven and self._verdict is Verdict.TRUSTED):
+            return False
+        packets = state.records.packets_from(leader)
+        if self._packets_when_free is None:
+            self._packets_when_free = packets
+        return packets == self._packets_when_free
 
     def _judge_as_leader(self) -> None:
         state = self._state

@@ -59,13 +59,14 @@ async def fetch(asking: ControlRound, routing: Routing, pnn: int) -> Fetched:
     srvid = asking.listen(buffer_arrived)
     try:
         answer = routing.call(pnn, Control.STAND_BY, U64.pack(srvid))
+        timeout_s = PATIENCE_S + asking.state.link_allowance_s
         while not answer.done:
             before = size
-            pause = asking.runner.sleep(PATIENCE_S + asking.state.sites.extra_s.get(pnn, 0.0))
+            pause = asking.runner.sleep(timeout_s + asking.state.sites.extra_s.get(pnn, 0.0))
             answer.when_done(partial(pause.resolve, None))
             await pause
             if size == before and not answer.done:
-                raise Failed(f"it has sent nothing for {PATIENCE_S:g} s")
+                raise Failed(f"it has sent nothing for {timeout_s:g} s")
     finally:
         asking.end(srvid)
     reply = answer.result()

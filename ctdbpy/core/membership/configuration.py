@@ -66,7 +66,7 @@ class Configuration:
                 wanted.text,
                 nodes,
                 addresses,
-                state.tunables,
+                state.given_tunables,
                 state.log_level,
                 unheard,
                 wanted.replaces,

@@ -240,13 +240,14 @@ class Returns:
         orders = {
             pnn: self._bans.order(pnn, seconds, self._why(pnn), waits=True) for pnn, seconds in waits.items()
         }
+        timeout_s = CONFIRM_S + self._state.link_allowance_s
         for pnn, order in orders.items():
-            reply = await self._runner.limit(order, CONFIRM_S, refuse(TIMED_OUT))
+            reply = await self._runner.limit(order, timeout_s, refuse(TIMED_OUT))
             past = self._past.get(pnn)
             if past is None or not self._state.nodes[pnn].is_connected:
                 continue
             if reply.error == TIMED_OUT:
-                self._state.emit(Disconnect(pnn, f"it did not confirm within {CONFIRM_S:g} s that it waits"))
+                self._state.emit(Disconnect(pnn, f"it did not confirm within {timeout_s:g} s that it waits"))
             elif reply.is_good:
                 past.is_told = True
             else:
@@ -260,7 +261,8 @@ class Returns:
         """
         if self._state.pnn not in self._state.membership.taken_in:
             return {}
-        return {pnn: JOIN_STEP_S[self._has_spoilt(pnn)] for pnn in nodes if not self._is_member(pnn)}
+        joining = (pnn for pnn in nodes if not self._is_member(pnn))
+        return {pnn: JOIN_STEP_S[self._has_spoilt(pnn)] + self._state.link_allowance_s for pnn in joining}
 
     def _is_member(self, pnn: int) -> bool:
         """True if the node took part in the last recovery and has been connected since."""

@@ -69,7 +69,7 @@ class Trials:
             state.trouble(_TROUBLE, self._rolled_back[1])
             return self._rolled_back[1]
         if trial is None and wanted.step == TrialStep.BEGIN:
-            self._trial = _Trial(wanted.trial_id, state.tunables, state.log_level, addresses)
+            self._trial = _Trial(wanted.trial_id, state.given_tunables, state.log_level, addresses)
             self.deadline_s = state.now_s + min(wanted.limit_s, TRIAL_S_MAX)
             return (await self._configuration.step_files(TrialStep.BEGIN))[0]
         if trial is None:

@@ -381,7 +381,7 @@ def test_the_death_of_the_holder_loses_the_lock(path: Path) -> None:
 
 def test_a_stalled_daemon_loses_the_lock(path: Path) -> None:
     async def body(one: Locks, other: Locks) -> None:
-        one.locks.set_limits({"StallLimit": 1100})
+        one.locks.set_limits({"StallLimit": 1100, "PauseTolerance": 0})
         assert await one.outcome() is HELD
         later_s = time.monotonic() + 2.0
         await one.until(lambda: time.monotonic() > later_s)
@@ -391,6 +391,18 @@ def test_a_stalled_daemon_loses_the_lock(path: Path) -> None:
         assert "has been stalled for 1.6 s" in await one.lost()
 
     with_file(path, body, nodes=2)
+
+
+def test_a_new_stall_limit_applies_to_a_lock_that_is_held(path: Path) -> None:
+    async def body(one: Locks) -> None:
+        one.locks.set_limits({"StallLimit": 600_000, "PauseTolerance": 0})
+        assert await one.outcome() is HELD
+        one.locks.set_limits({"StallLimit": 1100, "PauseTolerance": 0})
+        one.locks._ping()
+        wait_until(lambda: holder_of(path) == 0, "the lock is free")
+        assert "has been stalled for 1.6 s" in await one.lost()
+
+    with_file(path, body)
 
 
 def test_a_hanging_attempt_can_be_cancelled_and_does_not_block_the_next(path: Path) -> None:

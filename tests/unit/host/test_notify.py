@@ -75,3 +75,11 @@ def test_a_manager_that_does_not_read_never_blocks_us(manager: tuple[str, socket
     results = [notifier.status("x" * 1000) for _ in range(2000)]
     assert results[0]
     assert not results[-1]
+
+
+def test_the_watchdog_is_extended_and_shortened_again(manager: tuple[str, socket.socket]) -> None:
+    address, listener = manager
+    notifier = Notifier(address, 30.0)
+    assert [notifier.extend_watchdog(seconds) for seconds in (0, 11, 11, 0)] == [False, True, False, True]
+    assert [listener.recv(1024) for _ in range(2)] == [b"WATCHDOG_USEC=41000000", b"WATCHDOG_USEC=30000000"]
+    assert not Notifier(address).extend_watchdog(11)

@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""PauseTolerance: shorter pauses and network gaps change nothing, and longer ones still cause a failover."""
+
+from __future__ import annotations
+
+from itertools import combinations
+
+import pytest
+
+from ctdbpy.core import state as core_state
+from ctdbpy.core.leader.lock_consistency import LockConsistency
+from ctdbpy.core.state import State
+from ctdbpy.sim.cluster import Cluster
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.structures import TunableValue
+
+TOLERANCE_S = 10
+TROUBLES = ("member", "leader", "all nodes", "daemon", "switch", "leader's cable")
+#: Words of the log that a tolerated pause must not cause.
+_HARM = ("recovery", "election", "suspended", "banned", "fenced", "is blocked", "drops", "is silent")
+
+
+def running(nodes: int, tolerance_s: int = TOLERANCE_S, **more: bool) -> Cluster:
+    cluster = Cluster(1, nodes=nodes, clients=0, addresses=nodes, pause_tolerance_s=tolerance_s, **more)
+    cluster.network.has_worst_backoff = True
+    cluster.boot()
+    return cluster
+
+
+def set_tolerance(cluster: Cluster, seconds: int) -> None:
+    for node in cluster.nodes:
+        cluster.tell(node, Control.SET_TUNABLE, TunableValue("PauseTolerance", seconds).pack())
+    # A follower uses it from its leader's next announcement on.
+    cluster.world.run(1.1)
+
+
+def harm_of(cluster: Cluster, trouble: str, seconds: float) -> list[str]:
+    """Cause a trouble, wait until TCP has caught up, and return the log lines that show harm."""
+    world, network = cluster.world, cluster.network
+    leader = cluster.nodes[cluster.nodes[0].node.state.leader]
+    member = cluster.nodes[leader.pnn - 1]
+    known = len(world.trace)
+    for node in {"member": [member], "leader": [leader], "all nodes": cluster.nodes}.get(trouble, ()):
+        node.pause(seconds)
+    if trouble == "daemon":
+        leader.stall(seconds)
+    elif trouble == "leader's cable":
+        network.split([leader.pnn])
+    elif trouble == "switch":
+        for one, other in combinations(cluster.nodes, 2):
+            network.cut(one.pnn, other.pnn)
+    world.run(seconds)
+    network.mend()
+    world.run(2 + seconds * (trouble in ("switch", "leader's cable")))
+    return [line for line in world.trace[known:] if any(word in line for word in _HARM)]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "more"),
+    [
+        (2, {"fencing": True}),
+        (3, {"fencing": True}),
+        pytest.param(5, {"watchdogs": True}, marks=pytest.mark.long),
+    ],
+    ids=["lock", "majority", "watchdogs"],
+)
+def test_no_pause_or_gap_within_the_tolerance_does_harm(nodes: int, more: dict[str, bool]) -> None:
+    cluster = running(nodes, **more)
+    generation = cluster.nodes[0].node.state.generation
+    for trouble in TROUBLES:
+        assert harm_of(cluster, trouble, TOLERANCE_S) == [], trouble
+    assert not cluster.unrest()
+    assert {node.node.state.generation for node in cluster.nodes} == {generation}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_a_tolerance_longer_than_all_other_timeouts_holds_while_clients_work(nodes: int) -> None:
+    cluster = Cluster(2, nodes=nodes, clients=1, addresses=nodes, pause_tolerance_s=40)
+    cluster.network.has_worst_backoff = True
+    cluster.boot()
+    for trouble in ("leader", "switch"):
+        assert harm_of(cluster, trouble, 40) == [], trouble
+    cluster.peace()
+
+
+def test_the_tolerance_is_set_while_the_cluster_runs() -> None:
+    cluster = running(3, tolerance_s=0)
+    set_tolerance(cluster, TOLERANCE_S)
+    assert harm_of(cluster, "switch", 7) == []
+    set_tolerance(cluster, 0)
+    cluster.world.run(TOLERANCE_S + 2)
+    assert harm_of(cluster, "member", 1)
+
+
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_a_dead_leader_is_replaced_soon_after_the_tolerance(nodes: int) -> None:
+    cluster = running(nodes)
+    leader = cluster.nodes[cluster.nodes[0].node.state.leader]
+    other = cluster.nodes[leader.pnn - 1].node.state
+    leader.power_off()
+    # The file system takes up to a second to release the lock.
+    cluster.world.run(TOLERANCE_S + (4 if nodes == 2 else 2))
+    assert not other.is_recovering and leader.pnn not in other.lmasters
+
+
+def test_a_survivor_does_not_lead_if_it_doubts_a_dead_leaders_lock(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(LockConsistency, "_may_be_dead", lambda _self, _leader: False)
+    with pytest.raises(AssertionError, match="is_recovering"):
+        test_a_dead_leader_is_replaced_soon_after_the_tolerance(2)
+
+
+def test_a_node_with_another_lock_is_still_left_out() -> None:
+    cluster = running(2)
+    member = cluster.nodes[cluster.nodes[0].node.state.leader - 1]
+    cluster.lock.rename(member)
+    assert cluster.world.run_until(lambda: member.node.state.is_inactive, 20)
+
+
+def test_a_killed_daemon_is_not_waited_for() -> None:
+    cluster = running(3)
+    leader = cluster.nodes[cluster.nodes[0].node.state.leader]
+    other = cluster.nodes[leader.pnn - 1].node.state
+    leader.crash()
+    cluster.world.run(1)
+    assert not other.is_recovering and leader.pnn not in other.lmasters
+
+
+def lower_tolerance_and_lose_a_node() -> None:
+    """The others learn at once that its links are gone, but the node keeps the long lease that it has."""
+    cluster = running(3)
+    member = cluster.nodes[cluster.nodes[0].node.state.leader - 1]
+    cluster.network.split([member.pnn])
+    set_tolerance(cluster, 0)
+    for node in cluster.nodes:
+        if node is not member:
+            cluster.network.drop(node.pnn, member.pnn, "reset", forget=False)
+    cluster.world.run(TOLERANCE_S + 3)
+    cluster.peace()
+
+
+def test_leases_from_before_a_lower_tolerance_are_waited_for() -> None:
+    lower_tolerance_and_lose_a_node()
+
+
+def test_a_checker_notices_if_earlier_leases_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(State, "silence_s", State._set_silence_s)
+    with pytest.raises(AssertionError, match="MinorityStands"):
+        lower_tolerance_and_lose_a_node()
+
+
+@pytest.mark.parametrize(
+    ("name", "instead"), [("extended", lambda given: given), ("link_allowance_s", lambda _: 0)]
+)
+def test_a_gap_does_harm_if_timeouts_are_not_extended(monkeypatch: pytest.MonkeyPatch, name, instead) -> None:
+    monkeypatch.setattr(core_state, name, instead)
+    assert harm_of(running(3), "switch", 7)
