@@ -23,6 +23,7 @@ from ctdbpy.cli.commands import Answer, FormerlyN, asks, waits
 from ctdbpy.cli.host_orders import NOTHING, check_all, everywhere, names_of, need_all, reports_of
 from ctdbpy.cli.new_cluster import SOURCE, Answers, NewNode, cluster_file, without_place
 from ctdbpy.cli.new_host_checks import look
+from ctdbpy.cli.pause_checks import PROPOSED_S
 from ctdbpy.cli.session import Session
 from ctdbpy.cli.verdicts import findings_text
 from ctdbpy.client.commands.answers import record_of
@@ -104,6 +105,13 @@ class Setup:
     type=click.Choice(["majority", "lock", "none"]),
     help="What nodes need in order to serve. Default: a majority, with two nodes the lock.",
 )
+@click.option(
+    "--pause-tolerance",
+    metavar="SECONDS",
+    help="Pauses of hosts and network gaps up to this time cause no failover; that of a dead host takes as "
+    f"much longer. Default: {PROPOSED_S} on virtual machines and bonds, else 0. Give some seconds if you "
+    "will use power fencing.",
+)
 @click.option("--key", metavar="FILE", help="Use the keys in this file. Default: a new key.")
 @click.option(
     "-n",
@@ -122,6 +130,7 @@ def init(
     interfaces: tuple[str, ...],
     lock: str | None,
     quorum: str | None,
+    pause_tolerance: str | None,
     key: str | None,
     dry_run: bool,
 ) -> int:
@@ -140,7 +149,7 @@ def init(
     own = look(paths)
     if own.taken:
         raise ClientError(f"{NOTHING}this host cannot be in a new cluster: {own.taken}")
-    given = Given(nodes, addresses, interfaces, lock, quorum, key)
+    given = Given(nodes, addresses, interfaces, lock, quorum, key, pause_tolerance)
     questions = Questions(session, own, given)
     setup = _earlier(paths) if own.is_unfinished and given == Given() else None
     try:

@@ -17,6 +17,7 @@ from typing import Final
 
 import click
 
+from ctdbpy.cli.config_network import interface_of
 from ctdbpy.cli.new_cluster import (
     Answers,
     HostReport,
@@ -28,7 +29,10 @@ from ctdbpy.cli.new_cluster import (
     private_addresses,
     shared_lock,
 )
+from ctdbpy.cli.pause_checks import PROPOSED_S, pause_causes
 from ctdbpy.cli.session import Session
+from ctdbpy.config.tunables_file import plain_number, read_tunable
+from ctdbpy.config.values import Invalid
 from ctdbpy.errors import ClientError
 
 NONE: Final = "none"
@@ -45,6 +49,7 @@ class Given:
     lock: str | None = None
     quorum: str | None = None
     key: str | None = None
+    pause_tolerance: str | None = None
 
 
 class Questions:
@@ -106,9 +111,34 @@ class Questions:
             self._options += ["--lock", lock]
         if self._given.quorum:
             self._options += ["--quorum", self._given.quorum]
-        return Answers(
-            addresses, interfaces, "" if lock in (None, NONE) else str(lock), self._given.quorum or ""
-        )
+        lock = "" if lock in (None, NONE) else str(lock)
+        return Answers(addresses, interfaces, lock, self._given.quorum or "", self._pause_tolerance_s(nodes))
+
+    def _pause_tolerance_s(self, nodes: Sequence[NewNode]) -> int | None:
+        """The tunable PauseTolerance, None if there was no reason to set it. Raises ClientError."""
+        text = self._given.pause_tolerance
+        is_decided = text is not None
+        if text is None:
+            if len(nodes) < 2:
+                return None
+            causes = pause_causes(next(filter(None, (interface_of(node.address) for node in nodes)), ""))
+            for cause in causes:
+                click.echo(f"note: {cause}", err=True)
+            is_decided = bool(causes)
+            text = self._ask(
+                "Seconds that a host may be paused or cut off without a failover; a dead host's clients wait "
+                f"as much longer (with virtual machines, bonds or power fencing: {PROPOSED_S})",
+                str(PROPOSED_S if causes else 0),
+            )
+        try:
+            found = read_tunable("PauseTolerance", plain_number("PauseTolerance", text))
+        except Invalid as error:
+            found = str(error)
+        if isinstance(found, str):
+            raise ClientError(f"cannot use pause tolerance '{text}': {found}")
+        seconds = found[1]
+        self._options += ["--pause-tolerance", str(seconds)]
+        return seconds if seconds or is_decided else None
 
     def key(self) -> str:
         """The file with the key, "" for the one that is here, or a new one."""

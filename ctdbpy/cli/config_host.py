@@ -13,6 +13,7 @@ from typing import Final
 from ctdbpy.cli.config_network import firewall_problems, interface_of
 from ctdbpy.cli.fence_deciders import fence_deciders, pacemaker_decides
 from ctdbpy.cli.o2cb_advice import check_ocfs2
+from ctdbpy.cli.pause_checks import pause_warnings
 from ctdbpy.client.configurations import Finding, error, warning
 from ctdbpy.config.addresses import host_has
 from ctdbpy.config.cluster_reader import read_what_is_right
@@ -57,6 +58,7 @@ def check_host(paths: Paths, file: Path | None) -> list[Finding]:
         findings += map(warning, fixed_addresses(configuration, ()))
     findings += map(warning, host_warnings(configuration))
     findings += map(error, _own_address(configuration))
+    findings += map(warning, pause_warnings(configuration, _private_interface(configuration)))
     findings += _of_services(paths, file, configuration)
     findings += map(warning, dict.fromkeys(_fence_secrets(configuration)))
     if file is None and (text := open_to_all(configuration, paths.cluster)):

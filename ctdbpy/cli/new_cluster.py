@@ -79,13 +79,14 @@ class NewNode:
 class Answers:
     """What an administrator decides. interfaces: for the public addresses; empty: those that fit.
 
-    lock: "" for none. quorum: "" for the usual one.
+    lock: "" for none. quorum: "" for the usual one. pause_tolerance_s: None to leave it out of the file.
     """
 
     addresses: tuple[str, ...] = ()
     interfaces: tuple[str, ...] = ()
     lock: str = ""
     quorum: str = ""
+    pause_tolerance_s: int | None = None
 
 
 # -- proposals ----------------------------------------------------------------------------------------
@@ -177,6 +178,9 @@ def cluster_file(
         members,
         tuple(_public_addresses(members, reports, answers)),
         (*(Given("cluster", option, text) for option, text in top if text), *settings),
+        tunables=()
+        if answers.pause_tolerance_s is None
+        else (("PauseTolerance", answers.pause_tolerance_s),),
     )
 
 

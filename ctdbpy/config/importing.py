@@ -18,6 +18,7 @@ from ctdbpy.config.cluster_file import (
     ScriptOption,
 )
 from ctdbpy.config.cluster_reader import AT_THE_TOP, ELSEWHERE
+from ctdbpy.config.cluster_settings import tunables_for
 from ctdbpy.config.configuration import Configuration, load_files
 from ctdbpy.config.facts import setting_text
 from ctdbpy.config.files import read_text
@@ -31,7 +32,7 @@ from ctdbpy.config.tunables_file import OBSOLETE
 from ctdbpy.config.values import Quorum
 from ctdbpy.errors import ConfigError
 from ctdbpy.values import immutable
-from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES, Tunables
+from ctdbpy.wire.tunables import OWN_TUNABLES, PAUSE_TOLERANCE_MAX_S, TUNABLES, Tunables
 
 _Key = TypeVar("_Key")
 _Value = TypeVar("_Value")
@@ -60,17 +61,48 @@ class Imported:
 
 def import_files(paths: Paths, source: str) -> Imported:
     """Convert the files of this node, for all nodes. Raises ConfigError if something cannot be taken over."""
-    return import_nodes({None: paths}, source)
+    return _converted({None: paths}, source, None)
 
 
 def import_nodes(directories: Mapping[int | None, Paths], source: str, base: Path | None = None) -> Imported:
-    """Convert the files of several nodes.
+    """Convert the files of several nodes. The patience that they ask of ctdbd becomes PauseTolerance.
 
     directories: The files of each node by its number. The key None stands for files that apply to all nodes.
     base: The value of $CTDB_BASE in the files, if the directories are copies.
 
     Raises ConfigError if the files have mistakes, cannot be taken over or belong to different clusters.
     """
+    imported = _converted(directories, source, base)
+    file = imported.file
+    tunables = [tunables_for(file, node) for node in file.nodes if not node.deleted]
+    seconds = max(map(keepalive_tolerance_s, tunables), default=0)
+    if not seconds:
+        return imported
+    note = (
+        f"KeepaliveInterval and KeepaliveLimit are carried over as 'PauseTolerance: {seconds}': shorter "
+        "pauses cause no failover, and that of a dead host takes as long; lower it for a faster failover"
+    )
+    file = replace(file, tunables=(("PauseTolerance", seconds), *file.tunables))
+    return Imported(file, (*imported.notes, note))
+
+
+def keepalive_tolerance_s(tunables: Tunables) -> int:
+    """The PauseTolerance that changed keepalive tunables ask for.
+
+    0 if they are not changed, or if an administrator has set how long ctdbpy's heartbeats may be missing.
+    """
+
+    def is_changed(*names: str) -> bool:
+        return any(tunables.get(name) != Tunables().get(name) for name in names)
+
+    if not is_changed("KeepaliveInterval", "KeepaliveLimit"):
+        return 0
+    if is_changed("PauseTolerance", "HeartbeatInterval", "HeartbeatLimit"):
+        return 0
+    return min(tunables.keepalive_interval * tunables.keepalive_limit, PAUSE_TOLERANCE_MAX_S)
+
+
+def _converted(directories: Mapping[int | None, Paths], source: str, base: Path | None) -> Imported:
     old = {number: read_old_variables(paths, base or paths.etc) for number, paths in directories.items()}
     read = {number: _load(paths, old[number]) for number, paths in directories.items()}
     first = next(iter(read.values()))
