@@ -18,7 +18,7 @@ from ctdbpy.config.yamlfile import Mapping, Sequence, Tree
 _ANY_KIND: Final = ("delay", "timeout")
 #: The other keys of each kind. A key that ends in " file" names a file with a secret.
 _KEYS: Final = {
-    Kind.IPMI: ("username", "password file", "privilege", "port"),
+    Kind.IPMI: ("username", "password file", "key file", "privilege", "port"),
     Kind.SNMP: ("outlet", "community file", "model", "port"),
     Kind.AGENT: ("options", "secrets"),
     Kind.COMMAND: ("status",),

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -23,7 +24,7 @@ _SECRET_BYTES_MAX: Final = 256
 class NetworkDevice:
     """A device that is reached by datagrams.
 
-    Its socket is open from the start, as opening one takes memory.
+    The socket for the next talk is opened in advance, as opening one takes memory.
     """
 
     def __init__(self, device: Device, cipher: Callable[[], AesCbc]) -> None:
@@ -34,10 +35,8 @@ class NetworkDevice:
         self._trouble = self.read_secrets()
         self._options = dict(device.options)
         port = int(self._options.get("port") or (ipmi.PORT if device.kind == "ipmi" else snmp.PORT))
-        family = socket.AF_INET6 if ":" in device.target else socket.AF_INET
         self._place = (device.target, port)
-        self.socket = socket.socket(family, socket.SOCK_DGRAM)
-        self.socket.setblocking(False)
+        self.socket = self._new_socket()
 
     def read_secrets(self) -> str:
         """Read the secrets again. Returns why that is not possible, "" if it is."""
@@ -65,6 +64,15 @@ class NetworkDevice:
         except OSError as error:
             raise DeviceError(f"it cannot be reached: {error.strerror}") from None
 
+    def change_port(self) -> None:
+        """Take a new socket: some controllers know a session by its port, even after it has ended.
+
+        If the kernel has no memory for one, the old socket stays. Most controllers do not mind.
+        """
+        with suppress(OSError):
+            old, self.socket = self.socket, self._new_socket()
+            old.close()
+
     def power(self) -> Power:
         """The protocol for one talk. Raises DeviceError if secrets are missing."""
         options = self._options
@@ -76,7 +84,8 @@ class NetworkDevice:
             except HostError as error:
                 raise DeviceError(str(error)) from None
             privilege = ipmi.PRIVILEGES[options.get("privilege", "administrator")]
-            return ipmi.Controller(options["username"], self._secrets["password"], privilege, cipher)
+            key = ipmi.read_key(self._secrets.get("key", b""))
+            return ipmi.Controller(options["username"], self._secrets["password"], privilege, cipher, key)
         return snmp.Outlet(
             self._secrets["community"],
             status=options["status"],
@@ -86,3 +95,7 @@ class NetworkDevice:
             turn_on=int(options["turn_on"]),
             _numbers=self._numbers,
         )
+
+    def _new_socket(self) -> socket.socket:
+        family = socket.AF_INET6 if ":" in self._device.target else socket.AF_INET
+        return socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)

@@ -16,10 +16,16 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.fencer.ciphers import BLOCK_BYTES, AesCbc
-from ctdbpy.fencer.talks import DeviceError, Talk, exchange
+from ctdbpy.fencer.talks import Ask, DeviceError, NoAnswer, Talk, exchange
 
 PORT: Final = 623
 PRIVILEGES: Final = {"operator": 3, "administrator": 4}
+#: How long each answer may take in the first attempt to log in, and in the second. No step is sent twice: a
+#: controller would draw new numbers for the copy, and its first answer would no longer be valid.
+LOG_IN_WAITS_S: Final = (1.0, 3.0)
+#: How often a command is sent. It waits as long as the log-in did, so that copies do not swamp a slow device.
+_COPIES: Final = 3
+_KEY_BYTES: Final = 20
 
 _RMCP: Final = bytes((6, 0, 0xFF, 7))
 _FORMAT: Final = 6
@@ -35,6 +41,7 @@ _SET_PRIVILEGE, _CLOSE_SESSION = 0x3B, 0x3C
 _POWER_DOWN, _POWER_UP = 0, 1
 _HAS_POWER: Final = 1
 
+_WRONG_PROOF: Final = 0x0F
 _WRONG_SUITE: Final = (0x04, 0x05, 0x06, 0x07, 0x10, 0x11)
 _REFUSALS: Final = {
     0x01: "it has no free session",
@@ -42,12 +49,13 @@ _REFUSALS: Final = {
     0x0A: "its user may not have this privilege",
     0x0B: "it has no free session",
     0x0D: "it does not know this user",
-    0x0F: "the password is wrong",
+    _WRONG_PROOF: "the password is wrong",
 }
 _COMPLETIONS: Final = {
     0xC0: "it is busy",
     0xC1: "it does not know this command",
     0xD4: "its user may not do that",
+    0xD5: "it refuses the command in its present state",
 }
 
 
@@ -80,7 +88,7 @@ class _Session:
 
 
 class Controller:
-    """A management controller, as a `talks.Power`."""
+    """A management controller, as a `talks.Power`. key: its IPMI key (Kg), if it has one."""
 
     def __init__(
         self,
@@ -88,22 +96,33 @@ class Controller:
         password: bytes,
         privilege: int,
         cipher: AesCbc,
+        key: bytes = b"",
         random: Callable[[int], bytes] = os.urandom,
     ) -> None:
         self._username = username.encode()
         self._password = password
+        # A key of zeros is how controllers say that they have none.
+        self._key = key if any(key) else password
         self._role = _BY_NAME | privilege
         self._cipher = cipher
         self._random = random
+        self._wait_s = LOG_IN_WAITS_S[0]
         self._session: _Session | None = None
+        #: The datagram that ends a log-in which has failed half way.
+        self._abort: bytes | None = None
 
     def open(self) -> Talk[None]:
-        """Log in with the first cipher suite that the controller accepts."""
-        for suite in _SUITES:
-            if (yield from self._log_in(suite)):
+        """Log in. If an answer is missing, start again with a new session, from a new port."""
+        for wait_s in LOG_IN_WAITS_S:
+            self._wait_s = wait_s
+            try:
+                yield from self._log_in_by_any_suite()
+            except NoAnswer:
+                yield Ask(self.close(), None, new_port=True)
+            else:
                 yield from self._command(_APPLICATION, _SET_PRIVILEGE, bytes((self._role & 0xF,)))
                 return
-        raise DeviceError("it accepts neither cipher suite 3 nor 17")
+        raise NoAnswer(sum(LOG_IN_WAITS_S))
 
     def is_on(self) -> Talk[bool]:
         """Whether the host has power."""
@@ -116,18 +135,22 @@ class Controller:
         """Switch the host at once, without telling its operating system."""
         yield from self._command(_CHASSIS, _CONTROL, bytes((_POWER_UP if on else _POWER_DOWN,)))
 
-    def close(self) -> Talk[None]:
-        """End the session: a controller has few of them."""
-        if (session := self._session) is not None:
-            self._session = None
-            try:
-                yield from self._command_in(
-                    session, _APPLICATION, _CLOSE_SESSION, session.its_id.to_bytes(4, "little")
-                )
-            except DeviceError:
-                pass
+    def close(self) -> bytes | None:
+        """The datagram that ends the session: a controller has few of them."""
+        session, abort = self._session, self._abort
+        self._session = self._abort = None
+        if session is None:
+            return abort
+        its_id = session.its_id.to_bytes(4, "little")
+        return self._sealed(session, _message(session, _APPLICATION, _CLOSE_SESSION, its_id))
 
     # -- the session ----------------------------------------------------------------------------------
+
+    def _log_in_by_any_suite(self) -> Talk[None]:
+        for suite in _SUITES:
+            if (yield from self._log_in(suite)):
+                return
+        raise DeviceError("it accepts neither cipher suite 3 nor 17")
 
     def _log_in(self, suite: _Suite) -> Talk[bool]:
         """Returns False if the controller does not support the cipher suite."""
@@ -151,15 +174,12 @@ class Controller:
         ids = struct.pack("<II", own_id, its_id)
         proof = self._sign(suite, self._password, ids + own_random + its_random + its_name + user)
         if not hmac.compare_digest(proof, answer[40 : 40 + len(proof)]):
+            self._abort = _greeting(_RAKP_3, struct.pack("<xB2xI", _WRONG_PROOF, its_id))
             raise DeviceError("the password is wrong, or another device answers")
 
         proof = self._sign(suite, self._password, its_random + struct.pack("<I", own_id) + user)
-        secret = self._sign(suite, self._password, own_random + its_random + user)
-        answer = yield from self._greet(_RAKP_3, _RAKP_4, struct.pack("<3xI", its_id) + proof)
-        _check(answer, 8)
-        proof = self._sign(suite, secret, own_random + struct.pack("<I", its_id) + its_name)
-        if not hmac.compare_digest(proof[: suite.signature_bytes], answer[8 : 8 + suite.signature_bytes]):
-            raise DeviceError("another device has answered in its place")
+        secret = self._sign(suite, self._key, own_random + its_random + user)
+        # The controller has a session from the next message on, even if its answer is lost.
         self._session = _Session(
             suite,
             own_id,
@@ -167,19 +187,23 @@ class Controller:
             sign_key=self._sign(suite, secret, bytes((1,)) * 20),
             cipher_key=self._sign(suite, secret, bytes((2,)) * 20)[:BLOCK_BYTES],
         )
+        answer = yield from self._greet(_RAKP_3, _RAKP_4, struct.pack("<3xI", its_id) + proof)
+        _check(answer, 8)
+        proof = self._sign(suite, secret, own_random + struct.pack("<I", its_id) + its_name)
+        if not hmac.compare_digest(proof[: suite.signature_bytes], answer[8 : 8 + suite.signature_bytes]):
+            raise DeviceError("the password is right, but it has another IPMI key (Kg); see 'key file'")
         return True
 
     def _greet(self, kind: int, reply: int, payload: bytes) -> Talk[bytes]:
         """Exchange messages outside of a session. `payload` lacks the tag that marks the answer."""
         tag = self._random(1)
-        length = len(payload) + 1
-        request = _RMCP + _HEAD.pack(_FORMAT, kind, 0, 0, length) + tag + payload
+        request = _greeting(kind, tag + payload)
 
         def read(data: bytes) -> bytes | None:
             body = _body(data, reply)
             return body if body is not None and len(body) >= 2 and body[:1] == tag else None
 
-        return (yield from exchange(lambda: request, read))
+        return (yield from exchange(lambda: request, read, (self._wait_s,)))
 
     def _sign(self, suite: _Suite, key: bytes, data: bytes) -> bytes:
         return hmac.digest(key, data, suite.digest)
@@ -187,16 +211,11 @@ class Controller:
     # -- commands ---------------------------------------------------------------------------------------
 
     def _command(self, function: int, command: int, data: bytes) -> Talk[bytes]:
-        assert self._session is not None, "log in first"
-        return (yield from self._command_in(self._session, function, command, data))
-
-    def _command_in(self, session: _Session, function: int, command: int, data: bytes) -> Talk[bytes]:
         """Send a command and return what its answer carries."""
-        session.request = (session.request + 1) % 64
+        session = self._session
+        assert session is not None, "log in first"
+        message = _message(session, function, command, data)
         number = session.request << 2
-        head = bytes((_CONTROLLER, function << 2))
-        rest = bytes((_CONSOLE, number, command)) + data
-        message = head + _checksum(head) + rest + _checksum(rest)
 
         def read(answer: bytes) -> bytes | None:
             found = self._opened(session, answer)
@@ -206,7 +225,7 @@ class Controller:
             return found[6:-1]
 
         # Each copy needs a new sequence number, or the controller drops it as a repetition.
-        answer = yield from exchange(lambda: self._sealed(session, message), read)
+        answer = yield from exchange(lambda: self._sealed(session, message), read, (self._wait_s,) * _COPIES)
         if answer[0]:
             raise DeviceError(
                 _COMPLETIONS.get(answer[0], f"it refuses command {command:#04x}: {answer[0]:#04x}")
@@ -243,6 +262,30 @@ class Controller:
             return None
         text = self._cipher.decrypt(session.cipher_key, payload[:BLOCK_BYTES], payload[BLOCK_BYTES:])
         return text[: len(text) - 1 - text[-1]]
+
+
+def read_key(line: bytes) -> bytes:
+    """An IPMI key from its file: text, or hexadecimal digits after `0x`. Raises DeviceError."""
+    try:
+        key = bytes.fromhex(line[2:].decode()) if line.startswith(b"0x") else line
+    except ValueError:
+        raise DeviceError("cannot use its key: write pairs of hexadecimal digits after '0x'") from None
+    if len(key) > _KEY_BYTES:
+        raise DeviceError(f"cannot use its key: it has over {_KEY_BYTES} bytes; hexadecimal digits need '0x'")
+    return key
+
+
+def _greeting(kind: int, payload: bytes) -> bytes:
+    """A datagram outside of a session."""
+    return _RMCP + _HEAD.pack(_FORMAT, kind, 0, 0, len(payload)) + payload
+
+
+def _message(session: _Session, function: int, command: int, data: bytes) -> bytes:
+    """The session's next command."""
+    session.request = (session.request + 1) % 64
+    head = bytes((_CONTROLLER, function << 2))
+    rest = bytes((_CONSOLE, session.request << 2, command)) + data
+    return head + _checksum(head) + rest + _checksum(rest)
 
 
 def _body(data: bytes, kind: int) -> bytes | None:

@@ -9,11 +9,12 @@ import select
 import socket
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.fencer.devices import NetworkDevice
-from ctdbpy.fencer.talks import Ask, DeviceError, Talk, TimeUp, status, switch
+from ctdbpy.fencer.talks import Ask, DeviceError, Power, Talk, TimeUp, status, switch
 from ctdbpy.net.fence_orders import Answer, Deed, Order, Stop, pack, take
 from ctdbpy.net.mailbox import Mailbox
 
@@ -27,10 +28,13 @@ SOON_S: Final = 0.01
 class _Job:
     order: Order
     device: NetworkDevice
+    power: Power
     talk: Talk[str]
     ends_s: float
     #: When the present wait is over.
     due_s: float = 0.0
+    #: A request for which the kernel had no memory.
+    unsent: Ask | None = None
 
 
 class Loop:
@@ -52,7 +56,6 @@ class Loop:
         self._poll = select.poll()
         self._poll.register(daemon, select.POLLIN)
         self._poll.register(orders.wake_fd, select.POLLIN)
-        self._by_fd = {device.socket.fileno(): device for device in devices}
 
     def run(self) -> None:
         """Serve the daemon until it ends."""
@@ -67,12 +70,14 @@ class Loop:
                     return
                 if fd == self._orders.wake_fd:
                     self._take_orders()
-                elif (job := self._job_of(self._by_fd[fd])) is not None:
+                elif (job := self._job_at(fd)) is not None:
                     self._hear(job)
             now_s = time.monotonic()
             for job in tuple(self._jobs.values()):
                 if now_s >= job.ends_s:
                     self._advance(job, None, is_over=True)
+                elif now_s >= job.due_s and job.unsent is not None:
+                    self._send(job, job.unsent)
                 elif now_s >= job.due_s:
                     self._advance(job, None)
 
@@ -90,6 +95,9 @@ class Loop:
     def _job_of(self, device: NetworkDevice) -> _Job | None:
         return next((job for job in self._jobs.values() if job.device is device), None)
 
+    def _job_at(self, fd: int) -> _Job | None:
+        return next((job for job in self._jobs.values() if job.device.socket.fileno() == fd), None)
+
     def _begin(self, order: Order) -> None:
         device = self._devices[order.device]
         if (other := self._job_of(device)) is not None:
@@ -106,7 +114,7 @@ class Loop:
             self._tell(Answer(order.number, error=str(error)))
             return
         talk = status(power) if order.deed is Deed.STATUS else switch(power, on=order.deed is Deed.ON)
-        job = _Job(order, device, talk, time.monotonic() + order.limit_s)
+        job = _Job(order, device, power, talk, time.monotonic() + order.limit_s)
         self._jobs[order.number] = job
         self._poll.register(device.socket, select.POLLIN)
         self._advance(job, None)
@@ -126,27 +134,32 @@ class Loop:
         number = job.order.number
         try:
             ask: Ask = job.talk.throw(TimeUp()) if is_over else job.talk.send(data)
-            if ask.wait_s is not None:
-                job.due_s = time.monotonic() + ask.wait_s
-            if ask.data is not None:
-                self._send(job, ask.data)
+            while ask.new_port:
+                self._leave_port(job, ask.data)
+                self._poll.register(job.device.socket, select.POLLIN)
+                job.device.connect()
+                ask = job.talk.send(None)
         except StopIteration as end:
             self._end(job, Answer(number, state=end.value))
         except TimeUp:
             self._end(job, Answer(number, error=f"it has not finished in {job.order.limit_s:g} s"))
         except DeviceError as error:
             self._end(job, Answer(number, error=str(error)))
-        except OSError as error:
-            self._fail(job, error)
+        else:
+            self._send(job, ask)
 
-    def _send(self, job: _Job, data: bytes) -> None:
-        try:
-            job.device.socket.send(data)
-        except OSError as error:
-            if error.errno not in _NO_MEMORY:
-                raise
-            # As if the datagram was lost, but try again soon.
-            job.due_s = min(job.due_s, time.monotonic() + SOON_S)
+    def _send(self, job: _Job, ask: Ask) -> None:
+        if ask.data is not None:
+            try:
+                job.device.socket.send(ask.data)
+            except OSError as error:
+                if error.errno in _NO_MEMORY:
+                    job.unsent, job.due_s = ask, time.monotonic() + SOON_S
+                else:
+                    self._fail(job, error)
+                return
+        if ask.wait_s is not None:
+            job.unsent, job.due_s = None, time.monotonic() + ask.wait_s
 
     def _fail(self, job: _Job, error: OSError) -> None:
         why = "nothing answers at its port" if isinstance(error, ConnectionRefusedError) else error.strerror
@@ -155,8 +168,16 @@ class Loop:
     def _end(self, job: _Job, answer: Answer) -> None:
         job.talk.close()
         del self._jobs[job.order.number]
-        self._poll.unregister(job.device.socket)
         self._tell(answer)
+        self._leave_port(job, job.power.close())
+
+    def _leave_port(self, job: _Job, last: bytes | None) -> None:
+        """Log out without waiting for an answer. If the datagram is lost, the session expires by itself."""
+        if last is not None:
+            with suppress(OSError):
+                job.device.socket.send(last)
+        self._poll.unregister(job.device.socket)
+        job.device.change_port()
 
     def _tell(self, answer: Answer) -> None:
         self._answers.write(pack(answer))

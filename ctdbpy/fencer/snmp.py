@@ -46,9 +46,8 @@ class Outlet:
         """SNMP has no sessions."""
         yield from ()
 
-    def close(self) -> Talk[None]:
+    def close(self) -> None:
         """SNMP has no sessions."""
-        yield from ()
 
     def is_on(self) -> Talk[bool]:
         """Whether the outlet has power."""

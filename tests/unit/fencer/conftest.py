@@ -9,7 +9,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TypeVar
 
@@ -54,7 +54,7 @@ _CONTROLS = """#!/bin/sh
 cd {directory}
 case "$2 $3" in
     "get power") echo "power:$(cat power)" ;;
-    "set power") echo "$4" >>told; [ -e lies ] || echo "$4" >power ;;
+    "set power") echo "$4" >>told; [ -e lies ] || echo "$4" >power; [ ! -e refuses ] ;;
 esac
 """
 _SWITCH = """
@@ -62,22 +62,29 @@ agentaddress udp:127.0.0.1:{port}
 rwcommunity {secret} 127.0.0.1
 rocommunity reader 127.0.0.1
 pass .1.3.6.1.4.1.318.1.1.12.3 /bin/sh {script}
+pass .1.3.6.1.4.1.850.1.1.3.2.3.3.1.1 /bin/sh {script}
 """
-#: Called as `SCRIPT -g OID` and `SCRIPT -s OID integer VALUE`. The switch says 1 for on and 2 for off.
+#: Called as `SCRIPT -g OID` and `SCRIPT -s OID integer VALUE`. APC says 1 for on and 2 for off, and
+#: Tripp Lite the opposite.
 _OUTLET = """
 cd {directory}
-case $2 in *.7) ;; *) exit 0 ;; esac
+case $2 in
+    *.318.*.7) on=1 ;;
+    *.850.*.[46].1.7) on=2 ;;
+    *) exit 0 ;;
+esac
 if [ "$1" = -s ]; then
     echo "$4" >>told
-    [ -e lies ] || echo $((2 - $4)) >power
+    [ -e lies ] || echo $(($4 == on)) >power
+    [ ! -e refuses ] || echo not-writable
 else
-    printf '%s\\ninteger\\n%s\\n' "$2" $((2 - $(cat power)))
+    printf '%s\\ninteger\\n%s\\n' "$2" $(($(cat power) ? on : 3 - on))
 fi
 """
 
 
 class Box:
-    """A device with one host. With the file `lies`, it accepts orders and does nothing."""
+    """A device with one host. With the file `lies`, it does nothing. With `refuses`, it reports a failure."""
 
     def __init__(self, directory: Path, port: int) -> None:
         self.directory = directory
@@ -109,7 +116,7 @@ def free_port() -> int:
 
 
 def _is_bound(port: int) -> bool:
-    return any(f":{port:04X} " in line for line in Path("/proc/net/udp").read_text().splitlines())
+    return any(f":{port:04X} " in table.read_text() for table in Path("/proc/net").glob("udp*"))
 
 
 def run_box(argv: Sequence[str], box: Box) -> Iterator[Box]:
@@ -151,6 +158,14 @@ def switch(tmp_path: Path) -> Iterator[Box]:
     (tmp_path / "snmpd.conf").write_text(text)
     argv = ["/usr/sbin/snmpd", "-f", "-Lo", "-C", "-c", "snmpd.conf", "-p", "pid", "-I", "-smux"]
     yield from run_box([*argv, f"--persistentDir={tmp_path}"], box)
+
+
+@contextmanager
+def virtual_bmc(directory: Path, *, late_s: float = 0.0, key: str = "") -> Iterator[Box]:
+    """pyghmi's controller."""
+    box = Box(directory, free_port())
+    program = str(Path(__file__).with_name("virtual_bmc.py"))
+    yield from run_box([sys.executable, program, str(box.port), SECRET, str(late_s), key], box)
 
 
 def ipmi(box: Box, **options: str) -> Device:
