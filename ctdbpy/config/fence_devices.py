@@ -16,6 +16,10 @@ from ctdbpy.values import immutable
 TIMEOUT_S: Final = 20
 #: The same for the shared disk. A node that runs answers within two seconds.
 DISK_TIMEOUT_S: Final = 5
+#: The same for an agent. Agents end by themselves, but wait up to 150 s for a host in a cloud to go off.
+AGENT_TIMEOUT_S: Final = 180
+#: These agents take a node's key off the disks, and the node has to register it again at each start.
+_NEED_UNFENCING: Final = ("fence_scsi", "fence_mpath")
 
 
 class Kind(Enum):
@@ -42,7 +46,7 @@ class Kind(Enum):
     @property
     def timeout_s(self) -> int:
         """Time limit for a device of this kind if the file sets none."""
-        return DISK_TIMEOUT_S if self is Kind.DISK else TIMEOUT_S
+        return {Kind.DISK: DISK_TIMEOUT_S, Kind.AGENT: AGENT_TIMEOUT_S}.get(self, TIMEOUT_S)
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +85,16 @@ class FenceDevice:
                 return f"ipmi {self.target}"
             case Kind.DISK:
                 return "the shared disk"
+
+    @property
+    def why_unsupported(self) -> str:
+        """Why the cluster cannot rely on this device, "" if it can."""
+        if self.kind is Kind.AGENT and self.target.rpartition("/")[2] in _NEED_UNFENCING:
+            return (
+                "it needs unfencing before the cluster file system is mounted, which ctdbpyd does not do; "
+                "use a device that takes the power, or let Pacemaker fence"
+            )
+        return ""
 
 
 #: Devices in the order in which they are tried. Those of one level are used together, and all have to

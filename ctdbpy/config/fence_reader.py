@@ -30,8 +30,6 @@ _AGENT: Final = re.compile(r"(/[^\s]*/)?fence_\w+")
 #: Waits for an answer at a terminal, and then for a daemon of another cluster manager.
 _MANUAL: Final = "fence_ack_manual"
 _SECRET: Final = re.compile(r"(passw|pwd|community|token|secret)(?!.*_(script|file)$)", re.I)
-#: Options that the daemon sets itself.
-_OWN: Final = ("action", "nodename")
 _DELAY_S_MAX: Final = 300
 _TIMEOUT_S_MAX: Final = 3600
 #: A controller takes names of up to 16 letters, and passwords of up to 20.
@@ -104,7 +102,7 @@ class FenceReader(TreeReader):
         options: list[tuple[str, str]] = []
         for key, value in self._pairs(fields.get("options"), "options"):
             text = self._text(value, key.text)
-            if key.text in _OWN:
+            if key.text == "action":
                 self._say(key.line, f"the daemon sets the option '{key.text}' itself; remove it")
             elif _SECRET.search(key.text):
                 self._say(

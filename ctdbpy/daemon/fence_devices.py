@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -30,6 +31,11 @@ _STATUS_OFF: Final = 2
 _STDIN_BYTES_MAX: Final = 64 * 1024
 #: Where Debian has the agents; the service manager's PATH may lack it.
 _AGENTS: Final = "/usr/sbin"
+#: Options that tell an agent its machine. Some agents would let `nodename` override the others.
+_NAMES_MACHINE: Final = frozenset({"nodename", "plug", "port"})
+#: Output that explains nothing: a Python warning with its line of source code, and the hint at the help.
+_NOISE: Final = re.compile(r"^\S+:\d+: \w*Warning: .*(\n  .*)?|^.*Please use '-h' for usage", re.MULTILINE)
+_ACTION: Final = re.compile(rb'<action\s+name="([\w-]+)"')
 
 
 @dataclass(slots=True)
@@ -81,7 +87,9 @@ class FenceDevices:
                 return await self._by_disk(device, use)
             if device.kind.is_built_in:
                 return await self._built_in(device, use)
-            return await self._program(device, use)
+            if device.kind is Kind.AGENT:
+                return await self._by_agent(device, use)
+            return await self._by_command(device, use)
         except HostError as error:
             return Answer(0, error=str(error))
 
@@ -93,21 +101,32 @@ class FenceDevices:
         limit_s = float(device.timeout_s)
         return await self._fencer.order(built_in(device), use.deed, limit_s, use.when_given_up)
 
-    async def _program(self, device: FenceDevice, use: Use) -> Answer:
+    async def _by_agent(self, device: FenceDevice, use: Use) -> Answer:
+        if use.deed is Deed.STATUS and device.why_unsupported:
+            return Answer(0, error=device.why_unsupported)
+        argv = [_agent_path(device.target)]
+        ended = await self._run(device, use, argv, await asyncio.to_thread(_agent_input, device, use))
+        answer = _answer(ended, use.deed)
+        if answer.error and use.deed is Deed.STATUS and not ended.timed_out:
+            actions = _ACTION.findall((await self._run(device, use, argv, b"action=metadata\n")).output)
+            if b"off" in actions and b"status" not in actions:
+                # It cannot be asked, as fence_kdump.
+                return Answer(0)
+        return answer
+
+    async def _by_command(self, device: FenceDevice, use: Use) -> Answer:
         argv = split_command(device.target)
-        words = None
-        if device.kind is Kind.AGENT:
-            argv = [_agent_path(device.target)]
-            words = await asyncio.to_thread(_agent_input, device, use.deed)
-        elif use.deed is Deed.STATUS and dict(device.options).get("status") != "yes":
+        if use.deed is Deed.STATUS and dict(device.options).get("status") != "yes":
             # An older script may ignore its first argument, and switch the node off.
             _check_program(argv[0])
             return Answer(0)
-        else:
-            argv += [use.deed.value, str(use.pnn), use.address]
+        argv += [use.deed.value, str(use.pnn), use.address]
+        return _answer(await self._run(device, use, argv, None), use.deed)
+
+    async def _run(self, device: FenceDevice, use: Use, argv: list[str], words: bytes | None) -> Exit:
         child = self._start(argv, words)
         use.when_given_up(lambda: self._spawn(f"end the fencing of node {use.pnn}", _end(child)))
-        return _answer(await child.finish(float(device.timeout_s)), use.deed)
+        return await child.finish(float(device.timeout_s))
 
     def _start(self, argv: list[str], words: bytes | None) -> Child:
         if words is None:
@@ -137,9 +156,12 @@ def built_in(device: FenceDevice) -> Device:
     return Device(device.kind.value, device.target, tuple(options.items()), device.secrets)
 
 
-def _agent_input(device: FenceDevice, deed: Deed) -> bytes:
+def _agent_input(device: FenceDevice, use: Use) -> bytes:
     """The options of an agent. Raises HostError if a secret cannot be read."""
-    lines = [f"action={deed.value}", *(f"{name}={value}" for name, value in device.options)]
+    lines = [f"action={use.deed.value}", *(f"{name}={value}" for name, value in device.options)]
+    if _NAMES_MACHINE.isdisjoint(dict(device.options)):
+        # The address, not the name: fencing must not need a name server.
+        lines.append(f"nodename={use.address}")
     for name, path in device.secrets:
         try:
             secret = read_secret(Path(path), f"its {name}").decode()
@@ -183,10 +205,9 @@ def _failed(ended: Exit) -> Answer:
 
 
 def _last_line(ended: Exit) -> str:
-    """The last line that says something: agents end errors with an empty line and a hint at their help."""
-    lines = [line.strip() for line in ended.output.decode(errors="replace").splitlines()]
-    said = [line for line in lines if line and not line.endswith("Please use '-h' for usage")]
-    return said[-1] if said else ""
+    """The last line that says something."""
+    said = _NOISE.sub("", ended.output.decode(errors="replace")).strip()
+    return said.splitlines()[-1].strip() if said else ""
 
 
 async def _end(child: Child) -> None:

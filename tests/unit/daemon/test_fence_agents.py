@@ -5,9 +5,12 @@ from __future__ import annotations
 
 import asyncio
 import re
+import socket
+import struct
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -98,11 +101,11 @@ def test_a_documented_recipe_has_all_that_its_agent_needs(recipe: str, tmp_path:
     # Agents look whether a key and a program are there.
     places = {"identity_file": str(secret), "sbd_path": "/bin/true", "ipmitool_path": "/bin/true"}
     options = tuple((name, places.get(name, value)) for name, value in device.options)
-    words = _agent_input(FenceDevice(Kind.AGENT, device.target, options, secrets), Deed.OFF)
+    words = _agent_input(FenceDevice(Kind.AGENT, device.target, options, secrets), Use(1, "10.0.0.2", Deed.OFF))
     # The same lines, but the agent's own parser only looks at them.
     words = words.replace(b"action=off", b"action=validate-all")
     ran = subprocess.run(
-        ["/usr/bin/python3", str(AGENTS / "usr/sbin" / device.target)],
+        [str(AGENTS / "usr/sbin" / device.target)],
         input=words,
         capture_output=True,
         timeout=60,
@@ -115,7 +118,7 @@ def test_the_documentation_has_recipes() -> None:
     assert len(RECIPES) >= 5
 
 
-def ask(device: FenceDevice, *deeds: Deed) -> list[Answer]:
+def ask(device: FenceDevice, *deeds: Deed, address: str = "10.0.0.2") -> list[Answer]:
     """Have the daemon use an agent."""
 
     async def run() -> list[Answer]:
@@ -123,7 +126,7 @@ def ask(device: FenceDevice, *deeds: Deed) -> list[Answer]:
         tasks = Tasks(lambda _name, _error: None)
         devices = FenceDevices(children, Fencer(children, realtime=False), None, tasks.spawn)
         device_here = replace(device, target=str(AGENTS / "usr/sbin" / device.target))
-        return [await devices.use(device_here, Use(1, "10.0.0.2", deed)) for deed in deeds]
+        return [await devices.use(device_here, Use(1, address, deed)) for deed in deeds]
 
     return asyncio.run(run())
 
@@ -143,6 +146,47 @@ def test_fence_dummy(tmp_path: Path) -> None:
     state.write_text("on")
     device = read_device(f"{{agent: fence_dummy, options: {{type: file, status_file: {state}}}}}")
     switches_off_and_on(device, lambda: state.read_text() == "on")
+
+
+@pytest.mark.long
+def test_an_agent_may_take_longer_than_a_built_in_device(tmp_path: Path) -> None:
+    state = tmp_path / "state"
+    state.write_text("on")
+    options = f"type: file, status_file: {state}, power_wait: {Kind.IPMI.timeout_s + 2}"
+    (off,) = ask(read_device(f"{{agent: fence_dummy, options: {{{options}}}}}"), Deed.OFF)
+    assert off.state == "off", off
+
+
+@pytest.mark.parametrize(
+    ("option", "address"), [("", "127.0.0.1"), (", nodename: 127.0.0.1", "127.0.0.2")], ids=["ours", "given"]
+)
+def test_fence_kdump_learns_which_node_to_wait_for(option: str, address: str) -> None:
+    port = free_port()
+    device = read_device(f"{{agent: fence_kdump, options: {{ipport: {port}, timeout: 20{option}}}}}")
+    assert ask(device, Deed.STATUS) == [Answer(0)], "it has no action 'status', which is no fault"
+    with ThreadPoolExecutor() as pool, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as crashed:
+        asked = pool.submit(ask, device, Deed.OFF, address=address)
+        # What fence_kdump_send repeats in the crash kernel: a magic number and a version.
+        message = struct.pack("=II", 0x1B302A40, 1)
+        wait_until(lambda: crashed.sendto(message, ("127.0.0.1", port)) and asked.done(), "the agent ends")
+    assert asked.result() == [Answer(0, state="off")]
+
+
+def test_nodename_does_not_override_a_plug() -> None:
+    """For fence_pve it would name the hypervisor."""
+    device = read_device("{agent: fence_pve, options: {plug: 101}}")
+    assert b"nodename" not in _agent_input(device, Use(1, "10.0.0.2", Deed.OFF))
+
+
+def test_an_agent_that_fails_is_reported_in_its_own_words() -> None:
+    (answer,) = ask(read_device("{agent: fence_ipmilan}"), Deed.STATUS)
+    assert "You have to enter fence address" in answer.error
+
+
+@pytest.mark.parametrize("agent", ["fence_scsi", "fence_mpath"])
+def test_an_agent_that_needs_unfencing_is_reported(agent: str) -> None:
+    (answer,) = ask(read_device(f"{{agent: {agent}}}"), Deed.STATUS)
+    assert "needs unfencing" in answer.error
 
 
 def test_fence_ipmilan(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -90,6 +91,13 @@ def test_any_status_other_than_0_is_a_failure(script: Path) -> None:
     error = fence(str(script)).error
     assert "'fence' (process " in error
     assert error.endswith("ended with status 3: the strip is dark")
+
+
+@pytest.mark.parametrize(("said", "end"), [("", "status 1"), ("no route", "status 1: no route")])
+def test_a_python_warning_is_not_the_reason_of_a_failure(tmp_path: Path, said: str, end: str) -> None:
+    program = tmp_path / "fence.py"
+    program.write_text(f"import warnings\nprint({said!r}, flush=True)\nwarnings.warn('old')\nexit(1)\n")
+    assert fence(f"{sys.executable} {program}").error.endswith(end)
 
 
 def test_a_hanging_command_is_ended_with_all_its_children(script: Path) -> None:
