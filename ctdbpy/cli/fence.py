@@ -33,7 +33,7 @@ def status(session: Session) -> int:
 def test(session: Session, pnn: int) -> int:
     """Ask the fence devices of NODE now, from every other node. Nothing is switched off.
 
-    Exits with 1 if a device does not work.
+    Warns if a device is too slow for its timeout. Exits with 1 if a device does not work.
     """
     return _show(session, session.run(fences.test, node=pnn))
 
@@ -57,10 +57,13 @@ def _status_text(answer: _Answer) -> str:
         said = device["error"] or (
             "cannot be asked" if device["state"] == fences.UNKNOWN else device["state"]
         )
+        took = "" if device["seconds"] is None else f", took {device['seconds']:.1f} s"
         lines.append(
             f"node {device['node']}, {device['order']}. {device['device']}: {said} "
-            f"[asked by node {asked_by}, {local(device['at'])}]"
+            f"[asked by node {asked_by}, {local(device['at'])}{took}]"
         )
+        if device["warning"]:
+            lines.append(f"    WARNING: {device['warning']}")
     lines += [
         f"node {each['node']}: a watchdog resets it after {each['seconds']:g} s"
         for each in answer["watchdogs"]

@@ -234,7 +234,10 @@ class Components:
     async def reload_nodes(self) -> str:
         """Use the nodes that the files list now. Returns why not, or ""."""
         read = await self.links.read_file()
-        return read.error or self.links.reload(read)
+        reason = read.error or self.links.reload(read)
+        if not reason:
+            self.fence_checks.begin()
+        return reason
 
     def _put_back(self, addresses: tuple[PublicAddress, ...]) -> str:
         self.addresses.run_reason = "a change of the configuration was rolled back"

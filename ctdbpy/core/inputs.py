@@ -501,12 +501,15 @@ class DeviceState:
     """What a fence device says about a node: "on", "off", or "" if it was not asked. `error`: it cannot say.
 
     Devices of one level are used together. Levels are tried one after the other, from 0.
+    took_s: how long the answer took. timeout_s: the device's timeout.
     """
 
     device: str
     level: int
     state: str
     error: str = ""
+    took_s: float = 0.0
+    timeout_s: float = 0.0
 
 
 @immutable

@@ -108,6 +108,10 @@ class Fences:
         found = []
         for number, level in enumerate(self._levels.get(wanted.pnn, ())):
             for device in level:
+                began_s = self._clock()
                 answer = await self._devices.use(device, Use(wanted.pnn, wanted.address, Deed.STATUS))
-                found.append(DeviceState(device.title, number, answer.state, answer.error))
+                took_s = self._clock() - began_s
+                found.append(
+                    DeviceState(device.title, number, answer.state, answer.error, took_s, device.timeout_s)
+                )
         self._step(FenceChecked(wanted.check_id, tuple(found)))

@@ -90,14 +90,31 @@ class FenceState(Structure):
 
 
 @immutable
+class FenceTime(Numbers):
+    """How long a fence device took for its answer, and its timeout."""
+
+    SIZE: ClassVar[int] = 8
+    LAYOUT: ClassVar[struct.Struct] = struct.Struct("=II")
+
+    took_ms: int
+    timeout_ms: int
+
+
+@immutable
 class FenceStates(Structure):
-    """What a node knows about the fence devices of the others."""
+    """What a node knows about the fence devices of the others.
+
+    times: One for each entry. Older releases send none, and ignore them.
+    """
 
     entries: tuple[FenceState, ...] = ()
+    times: tuple[FenceTime, ...] = ()
 
     def write(self, writer: Writer) -> None:
         write_list(writer, self.entries)
+        write_list(writer, self.times)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
-        return cls(read_list(reader, FenceState, FenceState.SIZE_MIN))
+        entries = read_list(reader, FenceState, FenceState.SIZE_MIN)
+        return cls(entries, read_list(reader, FenceTime, FenceTime.SIZE) if reader.remaining else ())

@@ -47,7 +47,7 @@ from ctdbpy.wire.extensions import (
     TrialRequest,
     reason_text,
 )
-from ctdbpy.wire.fences import FenceState, FenceStates, Silence, Silences
+from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime, Silence, Silences
 from ctdbpy.wire.histories import Content, Copy, DbHistory, History
 from ctdbpy.wire.misc import (
     EchoData,
@@ -120,6 +120,7 @@ __all__ = [
     "EventsWanted",
     "FenceState",
     "FenceStates",
+    "FenceTime",
     "GLock",
     "GLockRecord",
     "History",

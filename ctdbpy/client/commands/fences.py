@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
+from math import ceil
 from typing import Final
 
 from ctdbpy.client.commands.answers import Answer, moment
@@ -16,14 +18,19 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.fences import FenceState, FenceStates
+from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
 from ctdbpy.wire.packets import ReplyControl
 from ctdbpy.wire.structures import ReasonReport
 
 #: A node may have several devices, each with a time limit of its own.
-TEST_LIMIT_S: Final = 120.0
+TEST_LIMIT_S: Final = 400.0
+#: Fencing takes at least this many requests: for the state, to switch, and for the state again.
+_REQUESTS: Final = 3
 #: The state of a device that cannot be asked, or has failed.
 UNKNOWN: Final = "unknown"
+
+#: The node that has asked a device, the answer, and how long it took.
+_Seen = tuple[int, FenceState, FenceTime | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +38,8 @@ class FenceDevice(Answer):
     """A device that can switch off `node`, and what it says.
 
     order: Devices are tried in this order; those with the same number are used together. state: `on`, `off`
-    or `unknown`. asked_by: The nodes that got this answer. error: Why the device does not work.
+    or `unknown`. asked_by: The nodes that got this answer. error: Why the device does not work. seconds: How
+    long the slowest answer took. warning: Why fencing may fail although the device answers.
     """
 
     node: int
@@ -42,6 +50,8 @@ class FenceDevice(Answer):
     at: str
     error: str | None = None
     name: str | None = None
+    seconds: float | None = None
+    warning: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,24 +127,40 @@ def _watchdogs(connection: Connection) -> Iterator[NodeWatchdog]:
 
 def _devices(opcode: Control, replies: Mapping[int, ReplyControl]) -> tuple[FenceDevice, ...]:
     """One entry for each device and each answer that nodes have got from it."""
-    found: dict[tuple[int, int, str, str, str], list[tuple[int, FenceState]]] = {}
+    found: dict[tuple[int, int, str, str, str], list[_Seen]] = {}
     for asker, reply in sorted(replies.items()):
         if reply.status != 0:
             # Upstream's daemon, or an older release.
             continue
         states: FenceStates = decode_reply(opcode, reply.data)
-        for each in states.entries:
+        for each, time in zip_longest(states.entries, states.times[: len(states.entries)]):
             key = (each.pnn, each.level, each.device, each.state, each.error)
-            found.setdefault(key, []).append((asker, each))
-    return tuple(
-        FenceDevice(
-            node=pnn,
-            order=level + 1,
-            device=device,
-            state=state or UNKNOWN,
-            asked_by=tuple(asker for asker, _each in seen),
-            at=moment(max(each.wall_us for _asker, each in seen)),
-            error=error or None,
-        )
-        for (pnn, level, device, state, error), seen in sorted(found.items())
+            found.setdefault(key, []).append((asker, each, time))
+    return tuple(_device(found[key]) for key in sorted(found))
+
+
+def _device(seen: Sequence[_Seen]) -> FenceDevice:
+    """One device, from equal answers to several nodes."""
+    first = seen[0][1]
+    times = [time for _asker, _each, time in seen if time is not None and (first.state or first.error)]
+    slowest = max(times, key=lambda time: time.took_ms, default=None)
+    return FenceDevice(
+        node=first.pnn,
+        order=first.level + 1,
+        device=first.device,
+        state=first.state or UNKNOWN,
+        asked_by=tuple(asker for asker, _each, _time in seen),
+        at=moment(max(each.wall_us for _asker, each, _time in seen)),
+        error=first.error or None,
+        seconds=None if slowest is None else slowest.took_ms / 1000,
+        warning=None if slowest is None or first.error else _why_too_slow(slowest),
+    )
+
+
+def _why_too_slow(time: FenceTime) -> str | None:
+    if _REQUESTS * time.took_ms <= time.timeout_ms:
+        return None
+    return (
+        f"fencing takes about {_REQUESTS} times as long as this answer, but the timeout is "
+        f"{time.timeout_ms / 1000:g} s; raise it to more than {ceil(_REQUESTS * time.took_ms / 1000)} s"
     )

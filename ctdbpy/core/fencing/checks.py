@@ -15,7 +15,7 @@ from ctdbpy.core.procedures import Pending, Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import Capability, NodeFlag
 from ctdbpy.wire.extensions import reason_text
-from ctdbpy.wire.fences import FenceState, FenceStates
+from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
 
 #: Devices are asked again after this time.
 INTERVAL_S: Final = 3600.0
@@ -32,10 +32,15 @@ class FenceChecks:
         self._pending: Pending[FenceChecked] = Pending()
         self._running: dict[int, Promise[FenceStates]] = {}
         self._found: dict[int, FenceStates] = {}
+        #: Ends the wait for the next round. None until the first round begins.
+        self._again: Promise[None] | None = None
 
     def begin(self) -> None:
-        """Ask all devices now, and then regularly."""
-        if self._state.config.fences:
+        """Ask all devices now, and then regularly. Call it again when the devices may have changed."""
+        if self._again is not None:
+            self._again.resolve(None)
+        elif self._state.fences:
+            self._again = Promise()
             self._runner.spawn("check fence devices", self._regularly())
 
     def seen(self, checked: FenceChecked) -> None:
@@ -44,8 +49,11 @@ class FenceChecks:
 
     def states(self) -> FenceStates:
         """What is known about the devices of all nodes."""
-        known = (self._found[pnn].entries for pnn in sorted(self._found))
-        return FenceStates(tuple(entry for entries in known for entry in entries))
+        known = [self._found[pnn] for pnn in sorted(self._found)]
+        return FenceStates(
+            tuple(entry for each in known for entry in each.entries),
+            tuple(time for each in known for time in each.times),
+        )
 
     async def check(self, pnn: int) -> FenceStates:
         """Ask the devices of a node. If that is under way, wait for its end."""
@@ -58,13 +66,20 @@ class FenceChecks:
     async def _regularly(self) -> None:
         state = self._state
         while True:
+            again = self._again = Promise[None]()
             if state.capabilities & Capability.RECMASTER:
                 for pnn in [node.pnn for node in state.others()]:
-                    node = state.peer(pnn)
-                    if node is not None and not node.flags & NodeFlag.DELETED:
+                    if self._exists(pnn):
                         await self.check(pnn)
+            for pnn in [pnn for pnn in self._found if not self._exists(pnn)]:
+                del self._found[pnn]
+                state.trouble(f"fence {pnn}", "")
             is_bad = any(entry.error for entry in self.states().entries)
-            await self._runner.sleep(AGAIN_S if is_bad else INTERVAL_S)
+            await self._runner.limit(again, AGAIN_S if is_bad else INTERVAL_S, None)
+
+    def _exists(self, pnn: int) -> bool:
+        node = self._state.peer(pnn)
+        return node is not None and not node.flags & NodeFlag.DELETED
 
     async def _check(self, pnn: int) -> FenceStates:
         state = self._state
@@ -73,7 +88,10 @@ class FenceChecks:
         devices = (await promise).devices
         self._running.pop(pnn, None)
         is_here = state.peer(pnn) is not None and state.nodes[pnn].is_connected
-        found = FenceStates(tuple(self._judge(pnn, each, is_here) for each in devices))
+        found = FenceStates(
+            tuple(self._judge(pnn, each, is_here) for each in devices),
+            tuple(FenceTime(_milliseconds(each.took_s), _milliseconds(each.timeout_s)) for each in devices),
+        )
         self._found[pnn] = found
         self._state.trouble(f"fence {pnn}", _trouble(pnn, found.entries))
         return found
@@ -86,6 +104,10 @@ class FenceChecks:
         return FenceState(
             self._state.wall_us, pnn, device.level, reason_text(device.device), state, reason_text(error)
         )
+
+
+def _milliseconds(seconds: float) -> int:
+    return min(round(seconds * 1000), 0xFFFFFFFF)
 
 
 def _trouble(pnn: int, devices: Sequence[FenceState]) -> str:

@@ -23,7 +23,7 @@ from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.fences import FenceStates
+from ctdbpy.wire.fences import FenceStates, FenceTime
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.delays import DelayingCluster
 from tests.unit.core.fakes import of_kind
@@ -453,6 +453,23 @@ def test_devices_are_asked_and_what_would_fail_is_reported() -> None:
         (1, "ipmi 10.0.9.2", ""),
         (1, "snmp 10.0.9.9", "off"),
     ]
+
+
+def answer_checks(cluster: Cluster, pnn: int, *devices: DeviceState) -> None:
+    """Answer a round of checks of both other nodes."""
+    for _ in range(2):
+        cluster.give(pnn, FenceChecked(of_kind(cluster.nodes[pnn].effects, CheckFence)[-1].check_id, devices))
+
+
+def test_a_device_that_was_replaced_is_forgotten_at_the_reload() -> None:
+    cluster = running()
+    answer_checks(cluster, 2, DeviceState("old", 0, "", "it does not answer"))
+    assert cluster.ask(2, Control.RELOAD_NODES_FILE)[0] == 0
+    answer_checks(cluster, 2, DeviceState("new", 0, "on", "", 1.5, 20))
+    found = FenceStates.unpack(cluster.ask(2, Control.GET_FENCES)[1])
+    assert [each.device for each in found.entries] == ["new", "new"]
+    assert found.times == (FenceTime(1500, 20_000),) * 2
+    assert not cluster.nodes[2].node.state.history.troubles
 
 
 def test_without_a_fence_command_no_recovery_waits() -> None:

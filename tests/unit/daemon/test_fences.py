@@ -7,6 +7,7 @@ import asyncio
 import sys
 import time
 from collections.abc import Awaitable, Callable
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -179,7 +180,7 @@ def asked(*level: FenceDevice) -> tuple[DeviceState, ...]:
         children = Children()
         tasks = Tasks(lambda _name, error: said.put_nowait(error))  # type: ignore[arg-type]
         devices = FenceDevices(children, Fencer(children, realtime=False), None, tasks.spawn)
-        fences = Fences(devices, said.put_nowait, tasks.spawn, may_serve=lambda: True)
+        fences = Fences(devices, said.put_nowait, tasks.spawn, may_serve=lambda: True, clock=count(0, 4).__next__)
         fences.use({2: (level,)})
         fences.check(CheckFence(7, 2, "10.0.0.3"))
         async with asyncio.timeout(LIMIT_S):
@@ -193,7 +194,7 @@ def asked(*level: FenceDevice) -> tuple[DeviceState, ...]:
 
 def test_a_command_is_asked_for_a_state_only_if_it_knows_that_word(script: Path) -> None:
     (script.parent / "deed").write_text("exit 2\n")
-    assert asked(own_command(str(script)))[0] == DeviceState(str(script), 0, "")
+    assert asked(own_command(str(script)))[0] == DeviceState(str(script), 0, "", "", 4, LIMIT_S)
     assert not (script.parent / "said").exists(), "an old script might switch the node off"
     knows = FenceDevice(Kind.COMMAND, str(script), (("status", "yes"),))
     assert asked(knows)[0].state == "off"

@@ -89,6 +89,7 @@ server_id = build(structures.ServerId, u64, u32, u32, u64)
 g_lock = build(structures.GLock, st.booleans(), server_id)
 
 fence_state = build(structures.FenceState, u64, u32, u32, text, text, text)
+fence_time = build(structures.FenceTime, u32, u32)
 silence = build(structures.Silence, u64, u32, u32)
 
 #: A strategy for every structure. A test compares this with the exports of `wire`.
@@ -122,7 +123,8 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
     ),
     structures.DbVacuum: build(structures.DbVacuum, u32, st.booleans()),
     structures.FenceState: fence_state,
-    structures.FenceStates: build(structures.FenceStates, tuples_of(fence_state)),
+    structures.FenceStates: build(structures.FenceStates, tuples_of(fence_state), tuples_of(fence_time)),
+    structures.FenceTime: fence_time,
     structures.Silence: silence,
     structures.CommitNotice: build(
         structures.CommitNotice, u32, u32, u64, u32.map(sites.transaction_lock_key)
