@@ -14,6 +14,7 @@ from enum import IntEnum, StrEnum
 from typing import Final
 
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.fences import WAITS_FOR_FENCING
 from ctdbpy.wire.mtu import WRONG_MTU
 from ctdbpy.wire.structures import Iface, NodeEntry, Reason
 
@@ -30,6 +31,8 @@ _LOCK_IS_USELESS: Final = rf"{NO_LOCK}|cluster lock .*does not answer|not serve:
 _LOCK_IS_OPTIONAL: Final = "not needed to serve"
 #: Part of the leader's text while it waits for a node that may have newer persistent databases.
 STALE: Final = "databases may be stale"
+#: Matches the leader's text while it waits until a lost node is fenced.
+_FENCING: Final = WAITS_FOR_FENCING.format(pnn=r"(\d+)")
 #: Part of a remote node's text if it reaches no node of the main site.
 CUT_OFF: Final = "cut off from the main site"
 
@@ -159,7 +162,9 @@ def _outage(sight: Sight) -> Iterator[Finding]:
         for text in sorted(troubles, key=lambda text: text not in sight.said(sight.pnn, TROUBLE))
         if re.search(_LOCK_IS_USELESS, text) and _LOCK_IS_OPTIONAL not in text
     ]
-    if stale := [text for text in troubles if STALE in text]:
+    if fencing := [text for text in troubles if re.match(_FENCING, text)]:
+        whys, still = fencing, {}
+    elif stale := [text for text in troubles if STALE in text]:
         whys, still = stale, {}
     elif not present:
         whys = ["all nodes that can be reached are stopped or banned"]
@@ -175,6 +180,8 @@ def _outage(sight: Sight) -> Iterator[Finding]:
             whys = [f"{up} of {len(sight.nodes)} nodes {'is' if up == 1 else 'are'} up, and no node leads"]
         elif failed:
             whys = [f"the recovery does not succeed: {failed[-1]}"]
+        elif sight.leader is not None:
+            whys = [f"leader {sight.leader} has not finished the recovery"]
         else:
             whys = ["no node leads"]
     # If the asked node itself is suspended, its own reason is the most precise.
@@ -291,10 +298,11 @@ def _suspended(sight: Sight) -> Iterator[Finding]:
 def _troubles(sight: Sight) -> Iterator[Finding]:
     """Problems that nodes report although they serve. The same report of several nodes is one finding."""
     by_text: dict[str, list[int]] = {}
+    outage = "".join(each.text for each in _outage(sight))
     for node in sight.nodes:
         for text in sight.said(node.pnn, TROUBLE):
-            # `_outage` reports the wait for newer databases.
-            if STALE not in text:
+            # `_outage` reports the wait for newer databases, and for fencing.
+            if STALE not in text and not (re.match(_FENCING, text) and text in outage):
                 by_text.setdefault(text, []).append(node.pnn)
     for text, pnns in by_text.items():
         node_ = pnns[0] if len(pnns) == 1 else None
@@ -350,6 +358,10 @@ _CHECK_THE_LOCK: Final = "check the lock's file system or service"
 _HINTS: Final = (
     (r"of \d+ nodes (is|are) up", "start ctdbpyd on the other nodes, or repair their network"),
     (
+        r"cannot be reached holds the cluster lock",
+        "repair the private network; that node may still serve, and if it does not, switch it off",
+    ),
+    (
         STALE,
         "start ctdbpyd there; to go on without its last changes, run 'ctdbctl db accept-stale'",
     ),
@@ -402,6 +414,11 @@ _HINTS: Final = (
 
 
 def _hint(why: str) -> str:
+    if fencing := re.match(_FENCING, why):
+        return (
+            f"repair the fence device if it fails; or make sure that node {fencing[1]} is off, then run "
+            f"'ctdbctl node confirm-off {fencing[1]}'"
+        )
     return next((repair for pattern, repair in _HINTS if re.search(pattern, why)), "")
 
 

@@ -89,6 +89,8 @@ class LockFacts:
     shared_disk: str = ""
     #: The last attempt or check has failed. It is no failure if the lock is held elsewhere, or hangs.
     fails: bool = False
+    #: This node wants the lock, and its last attempt has found it held elsewhere.
+    is_contended: bool = False
     #: This node holds the lock, but its file system does not answer, and may have released it.
     is_stalled: bool = False
 

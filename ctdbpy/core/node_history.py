@@ -69,18 +69,22 @@ class NodeHistory:
         event = self.note(wall_us, kind, pnn, flags, text)
         self._standing.setdefault(pnn, {})[flag] = replace(event, kind=FLAGS, flags=int(flag))
 
-    def trouble(self, wall_us: int, flags: NodeFlag, what: str, text: str) -> None:
+    def trouble(
+        self, wall_us: int, flags: NodeFlag, what: str, text: str, *, is_urgent: bool = False
+    ) -> None:
         """Report a problem of this node. An empty `text` ends it. what: names the problem."""
         known = self._troubles.get(what)
         if text and (known is None or known.text != reason_text(text)):
             self._troubles[what] = replace(self.note(wall_us, TROUBLE, self._pnn, flags, text), flags=0)
+            if is_urgent and known is None:
+                self._troubles = {what: self._troubles[what]} | self._troubles
         elif not text and known is not None:
             del self._troubles[what]
             self.note(wall_us, TROUBLE, self._pnn, flags, f"over: {known.text}")
 
     @property
     def troubles(self) -> tuple[Reason, ...]:
-        """The problems of this node, oldest first."""
+        """The problems of this node: urgent ones, then the oldest."""
         return tuple(self._troubles.values())[:TROUBLES_MAX]
 
     def set_clock(self, ahead_us: int) -> None:

@@ -536,13 +536,13 @@ class State:
         """Record what happened to a node; `ctdbctl why` shows it. `kind` is one short word."""
         self.history.note(self.wall_us, kind, pnn, self.nodes[pnn].flags, text)
 
-    def trouble(self, what: str, text: str) -> None:
+    def trouble(self, what: str, text: str, *, is_urgent: bool = False) -> None:
         """Report a problem that an administrator has to solve although this node serves; "" once it is over.
 
         what: The subject, such as "interface eth1"; each has one text. Other nodes are told, and `ctdbctl
-        status` and `ctdbctl why` show it.
+        status` and `ctdbctl why` show it. is_urgent: It is told even if there are too many to tell all.
         """
-        self.history.trouble(self.wall_us, self.own.flags, what, text)
+        self.history.trouble(self.wall_us, self.own.flags, what, text, is_urgent=is_urgent)
 
     def listen(self, srvid: int, handler: Callable[[int, bytes], None]) -> None:
         """Have `handler` called with each message for this srvid: (sending node, data)."""

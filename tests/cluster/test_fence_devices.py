@@ -113,6 +113,7 @@ def test_devices_are_tested_and_a_lost_node_is_switched_off(cluster: Cluster) ->
     assert tested.returncode == 0, tested.stdout + tested.stderr
     (found,) = json.loads(tested.stdout)["devices"]
     assert (found["state"], found["asked_by"]) == ("on", [0, 1])
+    assert found["seconds"] > 0
     # The first device of node 1 does not answer, and that is known before it is needed.
     tested = ctdbctl(cluster, "n0", "fence", "test", "1", "--json")
     assert tested.returncode == 1
@@ -162,6 +163,10 @@ def test_the_cluster_waits_while_a_power_switch_has_no_power_or_lies() -> None:
         lab.spawn(beside, argv, lab.path(beside, "/tmp/log"))
         scene.wait_said("cannot fence node 2: snmp .* does not go off", leader)
         assert lab.power("n2") == "frozen" and "recovery done" not in scene.log(leader)
+        for host in ("n0", "n1"):
+            first, repair = ctdbctl(cluster, host, "status").stdout.splitlines()[:2]
+            assert f"waits until node 2 is fenced: snmp {address} outlet 7: " in first
+            assert "confirm-off 2" in repair
 
         lab.path(beside, "/tmp/lies").unlink()
         scene.wait_said("node 2 is fenced: snmp", leader)

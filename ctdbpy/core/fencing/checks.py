@@ -55,6 +55,10 @@ class FenceChecks:
             tuple(time for each in known for time in each.times),
         )
 
+    def titles(self, pnn: int) -> list[str]:
+        """The devices of a node, as far as they have been asked."""
+        return [each.device for each in self._found.get(pnn, FenceStates()).entries]
+
     async def check(self, pnn: int) -> FenceStates:
         """Ask the devices of a node. If that is under way, wait for its end."""
         if (running := self._running.get(pnn)) is None:

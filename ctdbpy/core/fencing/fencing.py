@@ -19,13 +19,14 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.core.effects import Fence, LogLevel, StopFence
+from ctdbpy.core.fencing.checks import FenceChecks
 from ctdbpy.core.fencing.third_nodes import ThirdNodes
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import Fenced, PeerState
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.fences import LeftOut
+from ctdbpy.wire.fences import WAITS_FOR_FENCING, LeftOut
 
 #: If all devices of a node have failed, they are tried again after this time.
 RETRY_S: Final = 2.0
@@ -48,11 +49,18 @@ _Loss = tuple[int, float | None]
 class Fencing:
     """Decides which nodes are lost, and has them fenced."""
 
-    def __init__(self, state: State, runner: Runner, watchdogs: Watchdogs, third_nodes: ThirdNodes) -> None:
+    def __init__(
+        self, state: State, runner: Runner, watchdogs: Watchdogs, third_nodes: ThirdNodes, checks: FenceChecks
+    ) -> None:
         self._state = state
         self._runner = runner
         self._watchdogs = watchdogs
         self._third_nodes = third_nodes
+        self._checks = checks
+        #: By pnn: the loss for which devices have failed, and by attempt the last error of each.
+        self._errors: dict[int, tuple[_Loss, dict[int, str]]] = {}
+        #: The nodes whose fencing is reported as a trouble.
+        self._reported: set[int] = set()
         #: By pnn: the loss for which the node has had its time to give up.
         self._asked: dict[int, _Loss] = {}
         #: By pnn: the loss after which the node was fenced.
@@ -135,7 +143,7 @@ class Fencing:
 
     def settle(self) -> None:
         """Give up fencing that is no longer needed; wake `fence` when a node has changed."""
-        if not (self._running or self._fenced or self._again or self._waited_for):
+        if not (self._running or self._fenced or self._again or self._waited_for or self._reported):
             return
         is_out = not self._state.is_leader
         if is_out:
@@ -149,8 +157,25 @@ class Fencing:
             has_changed = self._flags_now() != self._flags
             if has_changed or any(not self._is_lost(pnn) for pnn in self._waited_for):
                 self._change.resolve(None)
+        self._report()
 
     # -- in detail ----------------------------------------------------------------------------------
+
+    def _report(self) -> None:
+        """Tell all nodes what the cluster waits for, so that `ctdbctl status` can name it."""
+        waited = {pnn for pnn in self._waited_for if self._is_lost(pnn)}
+        for pnn in sorted(waited | self._reported):
+            text = f"{WAITS_FOR_FENCING.format(pnn=pnn)}: {self._progress(pnn)}" if pnn in waited else ""
+            self._state.trouble(f"fencing {pnn}", text, is_urgent=True)
+        self._reported = waited
+
+    def _progress(self, pnn: int) -> str:
+        loss, errors = self._errors.get(pnn, (None, {}))
+        if loss == self._loss(pnn):
+            return "; ".join(errors.values())
+        if not self._state.fences:
+            return "no fence device is configured, so only a watchdog can do that"
+        return f"no result yet from {', '.join(self._checks.titles(pnn)) or 'its fence device'}"
 
     def _forget(self) -> None:
         # While this node does not lead, another leader may take back a node that this one had fenced, and
@@ -242,9 +267,12 @@ class Fencing:
     def _fail(self, fenced: Fenced, loss: _Loss) -> None:
         pnn, now_s = fenced.pnn, self._state.now_s
         text = f"cannot fence node {pnn}: {fenced.error}"
+        before, _again_s, attempt = self._again.get(pnn, (None, 0.0, 0))
+        if before != loss:
+            attempt, self._errors[pnn] = 0, (loss, {})
+        self._errors[pnn][1][attempt] = fenced.error
         if not fenced.is_last:
-            before, _again_s, attempt = self._again.get(pnn, (None, 0.0, 0))
-            self._again[pnn] = (loss, now_s, attempt + 1 if before == loss else 1)
+            self._again[pnn] = (loss, now_s, attempt + 1)
             self._tell(LogLevel.WARNING, pnn, f"{text}; the next device is tried")
             return
         self._again[pnn] = (loss, now_s + RETRY_S, 0)

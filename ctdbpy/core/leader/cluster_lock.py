@@ -156,6 +156,7 @@ class ClusterLock:
 
     def release(self, reason: str) -> None:
         """Give the lock back, or stop trying to take it."""
+        self._state.lock.is_contended = False
         if self.is_wanted:
             self._give_back(reason)
             self._enter(Hold.IDLE)
@@ -252,6 +253,7 @@ class ClusterLock:
     def _tried(self, answer: LockAnswered) -> None:
         state = self._state
         self._note(answer)
+        state.lock.is_contended = answer.outcome is LockOutcome.CONTENDED
         if answer.outcome is LockOutcome.HELD and answer.disk and self.was_mounted:
             state.emit(DropLock(answer.attempt))
             self._fail(f"it lies on a disk of this host now ({answer.disk}): mount the cluster file system")

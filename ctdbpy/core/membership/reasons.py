@@ -258,6 +258,9 @@ def _why_suspended(state: State) -> str:
     needs_leader = state.lease.suspended and state.leader == UNKNOWN_PNN and not state.is_inactive
     if needs_leader and state.policy.lock_decides and (obstacle := state.obstacle_to_leading()):
         return f"this node may not lead: {obstacle} ({state.lease.suspended})"
+    is_apart = not all(node.is_connected for node in state.main_others())
+    if needs_leader and state.policy.lock_decides and state.lock.is_contended and is_apart:
+        return f"a node that cannot be reached holds the cluster lock ({state.lease.suspended})"
     if not state.lease.suspended or not state.policy.leases_from_majority:
         return state.lease.suspended
     total, up = len(state.main_others()) + 1, sum(node.is_connected for node in state.main_others()) + 1

@@ -77,7 +77,16 @@ CAUSES = {
         "ERROR: no node serves, as far as node 0 can see: 1 of 3 nodes is up, and no node leads",
         "start ctdbpyd on nodes 1, 2, or repair the network",
     ),
-    "no node leads": (sight(is_recovering=True), "ERROR: no node serves: no node leads", "'ctdbctl why'"),
+    "no node leads": (
+        sight(is_recovering=True, leader=None),
+        "ERROR: no node serves: no node leads",
+        "'ctdbctl why'",
+    ),
+    "a node leads, and nothing else is known": (
+        sight(is_recovering=True),
+        "ERROR: no node serves: leader 1 has not finished the recovery",
+        "'ctdbctl why'",
+    ),
     "no node gets the cluster lock": (
         sight(
             reasons=(said(1, "cannot take cluster lock '/a/l': there is no directory '/a'", kind=TROUBLE),),

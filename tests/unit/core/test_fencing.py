@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from ctdbpy.client.verdict import Sight, Verdict, judge
 from ctdbpy.core.effects import CheckFence, Fence, StopFence
 from ctdbpy.core.inputs import (
     DeviceState,
@@ -19,10 +20,11 @@ from ctdbpy.core.inputs import (
     PeerStateChanged,
     TimeElapsed,
 )
+from ctdbpy.core.node_history import TROUBLES_MAX
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import NodeFlag, RecoveryMode
-from ctdbpy.wire.controls import Control
+from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode
+from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.fences import FenceStates, FenceTime
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.delays import DelayingCluster
@@ -470,6 +472,52 @@ def test_a_device_that_was_replaced_is_forgotten_at_the_reload() -> None:
     assert [each.device for each in found.entries] == ["new", "new"]
     assert found.times == (FenceTime(1500, 20_000),) * 2
     assert not cluster.nodes[2].node.state.history.troubles
+
+
+def verdict(cluster: Cluster, pnn: int) -> Verdict:
+    """What `ctdbctl status` finds on this node."""
+    state = cluster.nodes[pnn].node.state
+    nodes = decode_reply(Control.GET_NODEMAP, cluster.ask(pnn, Control.GET_NODEMAP)[1]).nodes
+    _status, data = cluster.ask(pnn, Control.GET_REASONS, U32.pack(UNKNOWN_PNN))
+    report = decode_reply(Control.GET_REASONS, data)
+    leader = None if state.leader == UNKNOWN_PNN else state.leader
+    sight = Sight(pnn, nodes, report.standing.entries, report.events.entries, leader, state.is_recovering)
+    return judge(sight)
+
+
+def test_the_verdict_of_each_node_names_the_fencing_that_all_wait_for() -> None:
+    def first_lines() -> set[str]:
+        return {verdict(cluster, pnn).text.partition(" can see: ")[2] for pnn in (1, 2)}
+
+    cluster = running()
+    answer_checks(cluster, 2, DeviceState("ipmi", 0, "on"), DeviceState("snmp", 1, "on"))
+    for number in range(TROUBLES_MAX):
+        cluster.nodes[2].node.state.trouble(f"other {number}", f"trouble {number}")
+    lose(cluster, 0)
+    cluster.advance(1)
+    waits = "the cluster waits until node 0 is fenced"
+    assert first_lines() == {f"{waits}: no result yet from ipmi, snmp"}
+    for _round in range(2):
+        cluster.give(2, Fenced(0, "ipmi: it does not answer", is_last=False))
+        cluster.advance(0.1)
+        cluster.give(2, Fenced(0, "snmp: it has no such outlet"))
+        cluster.advance(3)
+        assert first_lines() == {f"{waits}: ipmi: it does not answer; snmp: it has no such outlet"}
+    first, *others = verdict(cluster, 1).findings
+    assert "'ctdbctl node confirm-off 0'" in first.repair
+    assert not any(waits in each.text for each in others)
+    cluster.give(2, Fenced(0))
+    cluster.advance(1)
+    assert not any(waits in each.text for pnn in (1, 2) for each in verdict(cluster, pnn).findings)
+
+
+def test_a_node_that_no_longer_leads_does_not_say_that_it_waits_for_fencing() -> None:
+    cluster = running()
+    lose(cluster, 0)
+    cluster.advance(1)
+    lose(cluster, 1)
+    cluster.advance(1)
+    assert "1 of 3 nodes is up" in verdict(cluster, 2).text
 
 
 def test_without_a_fence_command_no_recovery_waits() -> None:

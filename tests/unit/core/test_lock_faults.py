@@ -17,8 +17,11 @@ from ctdbpy.core.inputs import (
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import RecoveryMode
+from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
 from tests.unit.core.fakes import of_kind
+from tests.unit.core.test_fencing import verdict
 from tests.unit.core.test_locked_clusters import LockedCluster, agreed, left_out, running, serving
 
 DISK = "ext4 '/dev/sda1', mounted at '/'"
@@ -255,3 +258,14 @@ def test_a_remote_node_with_another_lock_does_not_serve_for_a_moment():
     cluster.others.clear()
     cluster.advance(30)
     assert serving(cluster) == {0, 1, 2}
+
+
+def test_a_node_that_waits_for_the_lock_of_a_lost_leader_says_so():
+    cluster = LockedCluster(Quorum.LOCK, 2)
+    cluster.advance(10)
+    cluster.cut(0, 1)
+    cluster.advance(5)
+    assert cluster.ask(0, Control.GET_LEADER)[1] == U32.pack(UNKNOWN_PNN)
+    first = verdict(cluster, 0).findings[0]
+    assert "as far as node 0 can see: a node that cannot be reached holds the cluster lock" in first.text
+    assert first.repair.startswith("repair the private network")

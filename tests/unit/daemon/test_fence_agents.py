@@ -101,7 +101,9 @@ def test_a_documented_recipe_has_all_that_its_agent_needs(recipe: str, tmp_path:
     # Agents look whether a key and a program are there.
     places = {"identity_file": str(secret), "sbd_path": "/bin/true", "ipmitool_path": "/bin/true"}
     options = tuple((name, places.get(name, value)) for name, value in device.options)
-    words = _agent_input(FenceDevice(Kind.AGENT, device.target, options, secrets), Use(1, "10.0.0.2", Deed.OFF))
+    words = _agent_input(
+        FenceDevice(Kind.AGENT, device.target, options, secrets), Use(1, "10.0.0.2", Deed.OFF)
+    )
     # The same lines, but the agent's own parser only looks at them.
     words = words.replace(b"action=off", b"action=validate-all")
     ran = subprocess.run(

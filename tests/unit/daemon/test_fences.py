@@ -180,7 +180,9 @@ def asked(*level: FenceDevice) -> tuple[DeviceState, ...]:
         children = Children()
         tasks = Tasks(lambda _name, error: said.put_nowait(error))  # type: ignore[arg-type]
         devices = FenceDevices(children, Fencer(children, realtime=False), None, tasks.spawn)
-        fences = Fences(devices, said.put_nowait, tasks.spawn, may_serve=lambda: True, clock=count(0, 4).__next__)
+        fences = Fences(
+            devices, said.put_nowait, tasks.spawn, may_serve=lambda: True, clock=count(0, 4).__next__
+        )
         fences.use({2: (level,)})
         fences.check(CheckFence(7, 2, "10.0.0.3"))
         async with asyncio.timeout(LIMIT_S):
