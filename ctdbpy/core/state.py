@@ -84,7 +84,7 @@ class NodeConfig:
     agreement: What the nodes had agreed on when this one last ran.
     fences: There are fence devices. A recovery without a lost node waits until that node is fenced.
     watchdog_ms: A watchdog resets this host after this time if its guard does not feed it; 0: there is none.
-    watchdog_problem: Why the configured watchdog cannot be used.
+    watchdog_problem: What is wrong with the configured watchdog.
     mistakes: What is wrong with the configuration, although the node can start with it.
     scripts_first: Event scripts run before an address is put on an interface or removed from it.
     shutdown_wait_s: How long a node that shuts down waits until others have taken its addresses.

@@ -470,7 +470,7 @@ class _Start:
         return done.pop().result()
 
     def _watchdog(self) -> tuple[Watchdog | None, str]:
-        """Arm the watchdog, if there is one. Returns also why that is not possible."""
+        """Arm the watchdog, if there is one. Returns also what is wrong with it."""
         settings = self.configuration.settings
         if settings.watchdog is None:
             return None, ""
@@ -481,7 +481,9 @@ class _Start:
             log.error("%s; nodes that lose this one wait until it is fenced in another way", error)
             return None, str(error)
         log.info("watchdog '%s' resets this host after %d s", settings.watchdog, found.timeout_s)
-        return found, ""
+        if found.warning:
+            log.warning("%s", found.warning)
+        return found, found.warning
 
     def _addresses(
         self, children: Children, guard: Guard, on_input: Callable[[inputs.Input], None]

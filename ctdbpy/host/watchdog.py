@@ -14,29 +14,45 @@ import fcntl
 import os
 import stat
 import struct
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.values import immutable
 
+#: The bit in an ioctl's number that means "read". Source: asm/ioctl.h of each architecture.
+_READS: Final = 1 << (
+    30 if os.uname().machine.startswith(("ppc", "mips", "sparc", "alpha", "parisc")) else 31
+)
 _SET_TIMEOUT: Final = 0xC0045706
-_GET_TIMEOUT: Final = 0x80045707
+_GET_TIMEOUT: Final = _READS | 0x45707
+_SET_PRETIMEOUT: Final = 0xC0045708
+_GET_PRETIMEOUT: Final = _READS | 0x45709
+#: /dev/watchdog. It stands for the first watchdog, or for IPMI's, which has no number of its own.
+_DEFAULT_DEVICE: Final = os.makedev(10, 130)
+_SYSFS: Final = Path("/sys")
 _NUMBER: Final = struct.Struct("i")
 _DISARM: Final = b"V"
 
 
 @immutable
 class Watchdog:
-    """An armed device. timeout_s: its real time, which may differ from the one that was asked for."""
+    """An armed device. timeout_s: its real time, which may differ from the one that was asked for.
+
+    warning: What an administrator has to know about it, "" if nothing.
+    """
 
     fd: int
     timeout_s: int
+    warning: str = ""
 
 
 def arm(path: str, timeout_s: int) -> Watchdog:
     """Open the device, which arms it. Raises HostError.
 
-    Until the guard feeds it, the end of this process stops it: a daemon that cannot start resets no host.
+    Until the guard feeds it, the end of this process stops it: a daemon that cannot start resets no host,
+    unless the driver has `nowayout`.
     """
     try:
         fd = os.open(path, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -53,16 +69,21 @@ def arm(path: str, timeout_s: int) -> Watchdog:
         os.close(fd)
         raise HostError(f"cannot use the watchdog '{path}': it is not a watchdog device")
     try:
-        fcntl.ioctl(fd, _SET_TIMEOUT, _NUMBER.pack(timeout_s))
-        (found,) = _NUMBER.unpack(fcntl.ioctl(fd, _GET_TIMEOUT, _NUMBER.pack(0)))
-    except OSError as error:
+        _clear_pretimeout(fd)
+        found_s = _set_timeout(fd, timeout_s)
+    except HostError as error:
         disarm(fd)
         os.close(fd)
-        raise HostError(
-            f"cannot use the watchdog '{path}': it does not take a time of {timeout_s} s: {error.strerror}"
-        ) from None
+        raise HostError(f"cannot use the watchdog '{path}': {error}") from None
     disarm(fd)
-    return Watchdog(fd, found)
+    if not _has_no_way_out(os.fstat(fd).st_rdev):
+        return Watchdog(fd, found_s)
+    # It is used all the same: it runs now, and without it the others could not go on after losing this node.
+    warning = (
+        f"the watchdog '{path}' cannot be stopped, so it resets this host {found_s} s after ctdbpyd has "
+        "ended; load its driver with nowayout=0"
+    )
+    return Watchdog(fd, found_s, warning)
 
 
 def disarm(fd: int) -> None:
@@ -72,3 +93,42 @@ def disarm(fd: int) -> None:
     except OSError:
         # It may then reset the host. There is no other way to stop it.
         pass
+
+
+def _clear_pretimeout(fd: int) -> None:
+    """A pretimeout makes the kernel panic before the time is over: by default 9 s before, on HPE servers."""
+    try:
+        early_s = _ioctl(fd, _GET_PRETIMEOUT)
+    except OSError:
+        # The driver has no pretimeout.
+        return
+    if early_s:
+        with suppress(OSError):
+            _ioctl(fd, _SET_PRETIMEOUT, 0)
+            early_s = _ioctl(fd, _GET_PRETIMEOUT)
+    if early_s:
+        raise HostError(f"it keeps its pretimeout of {early_s} s; load its driver without one")
+
+
+def _set_timeout(fd: int, timeout_s: int) -> int:
+    try:
+        _ioctl(fd, _SET_TIMEOUT, timeout_s)
+        return _ioctl(fd, _GET_TIMEOUT)
+    except OSError as error:
+        raise HostError(f"it does not take a time of {timeout_s} s: {error.strerror}") from None
+
+
+def _ioctl(fd: int, request: int, value: int = 0) -> int:
+    return int(_NUMBER.unpack(fcntl.ioctl(fd, request, _NUMBER.pack(value)))[0])
+
+
+def _has_no_way_out(device: int) -> bool:
+    """True if sysfs says that this device cannot be stopped once it runs."""
+    names = [f"dev/char/{os.major(device)}:{os.minor(device)}"]
+    if device == _DEFAULT_DEVICE:
+        names = ["class/watchdog/watchdog0", "module/ipmi_watchdog/parameters"]
+    for name in names:
+        with suppress(OSError):
+            if (_SYSFS / name / "nowayout").read_text().strip() in ("1", "Y"):
+                return True
+    return False

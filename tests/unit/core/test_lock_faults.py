@@ -16,9 +16,7 @@ from ctdbpy.core.inputs import (
 )
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import RecoveryMode
-from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import UNKNOWN_PNN
+from ctdbpy.wire.constants import UNKNOWN_PNN, RecoveryMode
 from ctdbpy.wire.controls import Control
 from tests.unit.core.fakes import of_kind
 from tests.unit.core.test_fencing import verdict

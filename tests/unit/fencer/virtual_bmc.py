@@ -5,6 +5,8 @@ It takes LATE_S for each answer, one after the other. In the current directory, 
 host, and `closed` has a line for each session that was closed. With the file `lies` it switches nothing.
 """
 
+from __future__ import annotations
+
 import sys
 import time
 from pathlib import Path
