@@ -9,7 +9,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 from typing import TypeVar
 
@@ -158,14 +158,6 @@ def switch(tmp_path: Path) -> Iterator[Box]:
     (tmp_path / "snmpd.conf").write_text(text)
     argv = ["/usr/sbin/snmpd", "-f", "-Lo", "-C", "-c", "snmpd.conf", "-p", "pid", "-I", "-smux"]
     yield from run_box([*argv, f"--persistentDir={tmp_path}"], box)
-
-
-@contextmanager
-def virtual_bmc(directory: Path, *, late_s: float = 0.0, key: str = "") -> Iterator[Box]:
-    """pyghmi's controller."""
-    box = Box(directory, free_port())
-    program = str(Path(__file__).with_name("virtual_bmc.py"))
-    yield from run_box([sys.executable, program, str(box.port), SECRET, str(late_s), key], box)
 
 
 def ipmi(box: Box, **options: str) -> Device:

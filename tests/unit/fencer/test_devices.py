@@ -1,14 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The built-in devices switch a host off and say so only when it is off.
 
-The other sides are the management controllers of OpenIPMI and pyghmi, and Net-SNMP.
+The other sides are OpenIPMI's simulator of a management controller, and Net-SNMP.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -16,7 +14,7 @@ from ctdbpy.config.fence_devices import FenceDevice, Kind
 from ctdbpy.daemon.fence_devices import built_in
 from ctdbpy.net.fence_orders import Deed, Device, Stop
 from tests.unit.daemon.conftest import wait_until
-from tests.unit.fencer.conftest import SECRET, Box, Process, free_port, ipmi, virtual_bmc
+from tests.unit.fencer.conftest import SECRET, Box, Process, free_port, ipmi
 
 Start = Callable[..., Process]
 
@@ -143,32 +141,6 @@ def test_a_tripp_lite_switch_with_an_lx_card(start: Start, switch: Box) -> None:
     assert not switch.has_power
 
 
-@pytest.mark.parametrize("late_s", [0.3, pytest.param(1.3, marks=pytest.mark.long)])
-def test_a_slow_controller_switches_its_host_off(start: Start, tmp_path: Path, late_s: float) -> None:
-    with virtual_bmc(tmp_path, late_s=late_s) as box:
-        answer = start(ipmi(box)).ask(Deed.OFF)
-        assert answer.state == "off", answer
-        assert not box.has_power
-
-
-def test_each_talk_has_a_session_of_its_own_and_closes_it(start: Start, tmp_path: Path) -> None:
-    """This controller knows a session by the port of its client."""
-    closed = tmp_path / "closed"
-    closed.touch()
-    with virtual_bmc(tmp_path) as box:
-        fencer = start(ipmi(box))
-        assert fencer.ask(Deed.STATUS).state == "on"
-        (tmp_path / "lies").touch()
-        number = fencer.order(Deed.OFF)
-        wait_until(lambda: box.told, "the device has the order")
-        fencer.send(Stop(number))
-        assert fencer.answer().error == "it was given up"
-        assert "does not go off" in fencer.ask(Deed.OFF, limit_s=1.5).error
-        (tmp_path / "lies").unlink()
-        assert fencer.ask(Deed.OFF).state == "off"
-        wait_until(lambda: len(closed.read_text().split()) == 4, "all sessions are closed")
-
-
 def test_failed_log_ins_do_not_use_up_the_sessions_of_a_controller(start: Start, controller: Box) -> None:
     secret = controller.directory / "secret"
     secret.write_text("wrong\n")
@@ -179,21 +151,3 @@ def test_failed_log_ins_do_not_use_up_the_sessions_of_a_controller(start: Start,
     }
     secret.write_text(SECRET)
     assert fencer.ask(Deed.STATUS).state == "on"
-
-
-def test_a_controller_with_an_ipmi_key_needs_that_key(start: Start, tmp_path: Path) -> None:
-    key = tmp_path / "key"
-    with virtual_bmc(tmp_path, key="a-key") as box:
-        plain = ipmi(box)
-        fencer = start(plain, replace(plain, secrets=(*plain.secrets, ("key", str(key)))))
-        assert "another IPMI key" in fencer.ask(Deed.STATUS).error
-        for text, said in (
-            ("a-key", "on"),
-            ("0x" + b"a-key".hex().ljust(40, "0"), "on"),
-            ("other", "another IPMI key"),
-            ("0xabc", "pairs of hexadecimal digits"),
-            ("ab" * 20, "need '0x'"),
-        ):
-            key.write_text(text)
-            answer = fencer.ask(Deed.STATUS, device=1)
-            assert answer.state == "on" if said == "on" else said in answer.error, (text, answer)

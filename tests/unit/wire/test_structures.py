@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire import structures
 from ctdbpy.wire.codecs import Codec, Structure
+from ctdbpy.wire.fences import FenceStates
 from ctdbpy.wire.structures import (
     AddrInfo,
     BanState,
@@ -119,6 +120,8 @@ def test_a_structure_cut_short_is_refused(kind: type[Structure], draw: st.DataOb
             continue  # no count: any number of whole entries is valid
         if isinstance(value, ConfigurationRequest) and packed[:length] == replace(value, replaces="").pack():
             continue  # the first release's form ends there
+        if isinstance(value, FenceStates) and packed[:length] + bytes(4) == replace(value, times=()).pack():
+            continue  # older releases send no times
         with pytest.raises(ProtocolError):
             kind.unpack(packed[:length])
 

@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The built-in IPMI device with a second, independent controller: pyghmi's, which VirtualBMC uses."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from ctdbpy.net.fence_orders import Deed, Stop
+from tests.unit.daemon.conftest import wait_until
+from tests.unit.fencer import conftest
+from tests.unit.fencer.conftest import SECRET, Box, free_port, ipmi, run_box
+from tests.unit.fencer.test_devices import Start
+
+start = conftest.start
+
+
+@contextmanager
+def virtual_bmc(directory: Path, *, late_s: float = 0.0, key: str = "") -> Iterator[Box]:
+    """pyghmi's controller."""
+    box = Box(directory, free_port())
+    program = str(Path(__file__).with_name("virtual_bmc.py"))
+    yield from run_box([sys.executable, program, str(box.port), SECRET, str(late_s), key], box)
+
+
+@pytest.mark.parametrize("late_s", [0.3, pytest.param(1.3, marks=pytest.mark.long)])
+def test_a_slow_controller_switches_its_host_off(start: Start, tmp_path: Path, late_s: float) -> None:
+    with virtual_bmc(tmp_path, late_s=late_s) as box:
+        answer = start(ipmi(box)).ask(Deed.OFF)
+        assert answer.state == "off", answer
+        assert not box.has_power
+
+
+def test_each_talk_has_a_session_of_its_own_and_closes_it(start: Start, tmp_path: Path) -> None:
+    """This controller knows a session by the port of its client."""
+    closed = tmp_path / "closed"
+    closed.touch()
+    with virtual_bmc(tmp_path) as box:
+        fencer = start(ipmi(box))
+        assert fencer.ask(Deed.STATUS).state == "on"
+        (tmp_path / "lies").touch()
+        number = fencer.order(Deed.OFF)
+        wait_until(lambda: box.told, "the device has the order")
+        fencer.send(Stop(number))
+        assert fencer.answer().error == "it was given up"
+        assert "does not go off" in fencer.ask(Deed.OFF, limit_s=1.5).error
+        (tmp_path / "lies").unlink()
+        assert fencer.ask(Deed.OFF).state == "off"
+        wait_until(lambda: len(closed.read_text().split()) == 4, "all sessions are closed")
+
+
+def test_a_controller_with_an_ipmi_key_needs_that_key(start: Start, tmp_path: Path) -> None:
+    key = tmp_path / "key"
+    with virtual_bmc(tmp_path, key="a-key") as box:
+        plain = ipmi(box)
+        fencer = start(plain, replace(plain, secrets=(*plain.secrets, ("key", str(key)))))
+        assert "another IPMI key" in fencer.ask(Deed.STATUS).error
+        for text, said in (
+            ("a-key", "on"),
+            ("0x" + b"a-key".hex().ljust(40, "0"), "on"),
+            ("other", "another IPMI key"),
+            ("0xabc", "pairs of hexadecimal digits"),
+            ("ab" * 20, "need '0x'"),
+        ):
+            key.write_text(text)
+            answer = fencer.ask(Deed.STATUS, device=1)
+            assert answer.state == "on" if said == "on" else said in answer.error, (text, answer)
