@@ -39,6 +39,13 @@ def shared_devices(file: ClusterFile) -> Iterator[str]:
                 )
 
 
+def unsupported_devices(file: ClusterFile) -> Iterator[str]:
+    """A mistake for each device that the cluster cannot rely on."""
+    for _node, device in _devices(file):
+        if why := device.why_unsupported:
+            yield f"{file.source}:{device.line}: '{device.target}' is not supported: {why}"
+
+
 def missing_programs(file: ClusterFile, own_address: str | None) -> list[str]:
     """A mistake for each agent or command that this host needs to fence another node, and does not have."""
     path = f"{_AGENTS}:{os.environ.get('PATH', os.defpath)}"

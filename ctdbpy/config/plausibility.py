@@ -14,7 +14,7 @@ from ctdbpy.config.addresses import host_has
 from ctdbpy.config.cluster_file import ClusterAddress, ClusterFile
 from ctdbpy.config.cluster_settings import tunables_for
 from ctdbpy.config.configuration import Configuration
-from ctdbpy.config.device_checks import missing_programs, shared_devices
+from ctdbpy.config.device_checks import missing_programs, shared_devices, unsupported_devices
 from ctdbpy.config.public_addresses import PublicAddress
 
 #: No network of clients is larger. A shorter prefix has lost a digit, and its route hides other networks.
@@ -29,6 +29,7 @@ def file_mistakes(file: ClusterFile) -> list[str]:
         *(f"{file.source}: {text}" for text in dict.fromkeys(conflicts) if text),
         *_short_prefixes(file.addresses, file.source),
         *shared_devices(file),
+        *unsupported_devices(file),
     ]
 
 

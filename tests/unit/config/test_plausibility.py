@@ -104,3 +104,14 @@ def test_a_dangling_link_is_not_an_empty_file(name: str, paths: Paths, tmp_path:
     (tmp_path / name).symlink_to(tmp_path / "not-mounted" / name)
     with pytest.raises(ConfigError, match=f"it is a link to '.*/not-mounted/{name}', which does not exist"):
         load(paths)
+
+
+@pytest.mark.parametrize("agent", ["fence_scsi", "/usr/sbin/fence_mpath"])
+def test_an_agent_that_needs_unfencing_is_a_mistake(paths: Paths, agent: str) -> None:
+    (mistake,) = fenced(paths, f"{{agent: {agent}}}", "{command: /bin/true}")
+    assert mistake.startswith(f"c.yaml:3: '{agent}' is not supported: it needs unfencing")
+
+
+def test_one_nodename_for_two_nodes_is_a_mistake(paths: Paths) -> None:
+    device = "{agent: fence_kdump, options: {nodename: 192.0.2.1}}"
+    assert "has the same fence device" in fenced(paths, device, device)[0]
