@@ -45,6 +45,7 @@ from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, ControlFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of
+from ctdbpy.wire.timeouts import watchdog_timeout_s
 from ctdbpy.wire.tunables import Tunables
 
 DATABASE: Final = "simulated.tdb"
@@ -63,7 +64,7 @@ TUNABLES: Final = (
 #: For runs with one bad node. The others wait longer each time before they take it back, up to these times.
 PATIENT: Final = (("RecoveryBanPeriod", 60), ("RecoverTimeout", 30))
 #: The time of watchdogs. It is short, because runs are.
-WATCHDOG_S: Final = 2.0
+WATCHDOG_S: Final = 2
 #: How long one node is bad.
 BAD_S: Final = 60.0
 #: How often `OthersGoOn` checks meanwhile whether the other nodes serve.
@@ -146,7 +147,7 @@ class Cluster:
         self._public = tuple(
             inputs.PublicAddress(f"192.0.2.{number + 1}", 24, (INTERFACE,)) for number in range(addresses)
         )
-        self._watchdog_s = WATCHDOG_S if watchdogs else 0.0
+        self._watchdog_s = float(watchdog_timeout_s(WATCHDOG_S, pause_tolerance_s)) if watchdogs else 0.0
         self.nodes: list[SimNode] = []
         self.disk = SharedDisk(self.world) if disks else None
         self.switch = PowerSwitch(self.world, self.nodes, disks=disks) if fencing else None
