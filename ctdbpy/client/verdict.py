@@ -50,6 +50,7 @@ class Cause(StrEnum):
 
     NO_SERVICE = "no_service"
     ADDRESS_UNSERVED = "address_unserved"
+    NO_HEALTHY_NODE = "no_healthy_node"
     NODE_SUSPENDED = "node_suspended"
     NODE_DISCONNECTED = "node_disconnected"
     NODE_BANNED = "node_banned"
@@ -217,6 +218,17 @@ def _addresses(sight: Sight) -> Iterator[Finding]:
         yield Finding(level, Cause.ADDRESS_UNSERVED, text, repair, address=lost[0])
 
 
+def _shared_fault(sight: Sight) -> Iterator[Finding]:
+    """No node is healthy, so unhealthy nodes keep the public addresses."""
+    holders = sorted({pnn for pnn in sight.addresses.values() if pnn is not None})
+    keepers = [pnn for pnn in holders if sight.flags(pnn) == NodeFlag.UNHEALTHY]
+    if keepers and all(node.flags for node in sight.nodes):
+        why = sight.reason(keepers[0], NodeFlag.UNHEALTHY)
+        text = "no node is healthy, so the public addresses stay where they are" + (f": {why}" if why else "")
+        repair = "repair what the nodes share; 'ctdbctl script status' shows more"
+        yield Finding(Level.ERROR, Cause.NO_HEALTHY_NODE, text, _hint(why) or repair)
+
+
 def why_nowhere(sight: Sight, address: str) -> tuple[str, str]:
     """What keeps each node from serving an address, and how to repair that."""
     #: By interface name and problem, the nodes concerned. So each problem is named once.
@@ -320,6 +332,7 @@ def _databases(sight: Sight) -> Iterator[Finding]:
 #: Called in this order: causes come before their consequences.
 CAUSES: Final[tuple[Callable[[Sight], Iterable[Finding]], ...]] = (
     _outage,
+    _shared_fault,
     _addresses,
     _suspended,
     _nodes,

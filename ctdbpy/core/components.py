@@ -42,7 +42,7 @@ from ctdbpy.core.membership.farewell import Farewell
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.membership.keys import Keys
 from ctdbpy.core.membership.links import Links
-from ctdbpy.core.membership.profiles import EARLY_COMMITS, NodeProfiles
+from ctdbpy.core.membership.profiles import EARLY_COMMITS, HEALTH_CHECKS, NodeProfiles
 from ctdbpy.core.membership.reasons import SelfReports
 from ctdbpy.core.membership.refusals import Refusals
 from ctdbpy.core.membership.returns import Returns
@@ -145,8 +145,9 @@ class Components:
             self.runner,
             self.routing,
             lambda pnn, why: self.bans.blame(pnn, self.bans.many, why),
-            self.placement_reasons.planned,
+            self.placement_reasons,
             self.homes.read,
+            lambda pnn: self.profiles.has_feature(pnn, HEALTH_CHECKS),
         )
         self.decisions = Decisions(state)
         self.statistics_collector = StatisticsCollector(state)

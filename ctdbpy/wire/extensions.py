@@ -192,7 +192,8 @@ class NodeEvents(Structure):
 class Placement(Structure):
     """Why a public address is where it is.
 
-    The reason's `pnn` is the node that has it, UNKNOWN_PNN if none has.
+    The reason's `pnn` is the node that has it, UNKNOWN_PNN if none has. If another node has had to give
+    it up and is to get it back, the reason's `flags` are that node's pnn plus 1; otherwise they are 0.
     """
 
     address: SockAddr
@@ -227,6 +228,17 @@ class Placements(Structure):
     def read(cls, reader: Reader) -> Self:
         is_news = reader.u32("is_news")
         return cls(bool(is_news), read_list(reader, Placement, Placement.SIZE_MIN))
+
+
+class CheckResult(IntEnum):
+    """The reply to CHECK_HEALTH."""
+
+    GOOD = 0
+    BAD = 1
+    DELAYED = 2
+    """Good, but far later than usual: the check may have waited for the end of a fault."""
+    UNKNOWN = 3
+    """The check has timed out without making the node unhealthy, or none could run."""
 
 
 #: Most connections that are listed. Further ones are only counted.

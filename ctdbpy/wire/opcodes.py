@@ -200,6 +200,8 @@ class Control(IntEnum):
     ACCEPT_STALE = OWN_CONTROLS + 66
     GET_KEPT_COPIES = OWN_CONTROLS + 67
     DISMISS_KEPT_COPIES = OWN_CONTROLS + 68
+    CHECK_HEALTH = OWN_CONTROLS + 96
+    GET_FALLBACK_IPS = OWN_CONTROLS + 97
 
     @property
     def is_own(self) -> bool:

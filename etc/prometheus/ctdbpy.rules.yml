@@ -64,6 +64,13 @@ groups:
         annotations:
           summary: "no node of the cluster serves its clients"
           what_to_do: "ctdbctl status names the cause and its repair"
+      - alert: CtdbpyNoHealthyNode
+        expr: max(ctdbpy_problem{cause="no_healthy_node"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "no node is healthy; the public addresses stay where they are"
+          what_to_do: "ctdbctl status names the check that fails"
       - alert: CtdbpyNodeSuspended
         expr: max by (node) (ctdbpy_problem{cause="node_suspended"}) > 0
         for: 1m

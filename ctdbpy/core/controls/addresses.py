@@ -9,10 +9,11 @@ from typing import Any
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, of_client
 from ctdbpy.core.effects import AnnounceAddress, LogLevel
-from ctdbpy.core.failover.addresses import ADDRESS_REFUSED
+from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.failover.table import Entry
 from ctdbpy.core.inputs import PublicAddress
 from ctdbpy.core.requests import OK, Reply, Request, refuse
+from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import ControlFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.names import why_not_interface
@@ -42,6 +43,17 @@ def _public_ips(components: Components, request: Request, _value: None) -> Reply
     only = request.control.flags & ControlFlag.PUBLIC_IP_ONLY_AVAILABLE
     available = components.addresses.available() if only else None
     return Reply(data=components.addresses.table.public_ips(available).pack())
+
+
+def _fallback_ips(components: Components, _request: Request, _value: None) -> Reply:
+    if components.state.lease.suspended:
+        return refuse(IN_RECOVERY)
+    entries = components.addresses.fallback(may_take=components.health.was_healthy)
+    return Reply(data=components.addresses.table.public_ips(entries).pack())
+
+
+async def _check_health(components: Components, _request: Request, _value: None) -> Reply:
+    return Reply(data=U32.pack(await components.health.check_now()))
 
 
 def _public_ip_info(components: Components, _request: Request, address: SockAddr) -> Reply:
@@ -236,6 +248,8 @@ def _set_tickles(components: Components, _request: Request, tickles: TickleList)
 
 HANDLERS: dict[Control, Handler] = {
     Control.GET_PUBLIC_IPS: _public_ips,
+    Control.GET_FALLBACK_IPS: _fallback_ips,
+    Control.CHECK_HEALTH: _check_health,
     Control.GET_PUBLIC_IP_INFO: _public_ip_info,
     Control.GET_IFACES: _ifaces,
     Control.SET_IFACE_LINK_STATE: _set_iface,

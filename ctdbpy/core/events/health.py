@@ -2,7 +2,7 @@
 """This node's health, as its event scripts report it after the first recovery.
 
 The event `startup` is repeated until it succeeds. From then on the node is running, and the event `monitor`
-checks its health at regular intervals.
+checks its health at regular intervals, and when the leader asks for it.
 
 Source: docs/reference 7.1, 7.13.
 """
@@ -14,11 +14,12 @@ from typing import Any, Final
 
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager, TellAdministrator
 from ctdbpy.core.events.events import EventResult, Events
-from ctdbpy.core.procedures import Runner
+from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import CheckResult
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN
 from ctdbpy.wire.structures import SrvidMessage
 
@@ -31,6 +32,10 @@ CHANGED_INTERVAL_S: Final = 5.0
 CANCELLED_INTERVAL_S: Final = 0.5
 #: The shortest timeout that a script's check can have. A quicker failure is not caused by a pause.
 SLOW_FAILURE_S: Final = 1.0
+#: The same while the leader waits for the result.
+ASKED_INTERVAL_S: Final = 0.1
+#: A result is delayed if it comes this much later than after twice the time of the last good check.
+DELAYED_S: Final = 1.0
 
 #: Why a node is healthy.
 _ALL_WELL: Final = "no event script reports a problem"
@@ -65,6 +70,35 @@ class Health:
         self._disk_lost = ""
         #: Since when `monitor` has failed slowly each time, None if the last one did not.
         self._slow_since_s: float | None = None
+        #: The node has been healthy at some time since its start.
+        self.was_healthy = False
+        #: How long the last good check took.
+        self._usual_s = 0.0
+        #: The result that `check_now` has promised, and when it was last asked for.
+        self._asked: Promise[CheckResult] | None = None
+        self._asked_s = 0.0
+        #: The check that is running began before that request.
+        self._is_outdated = False
+
+    def check_now(self) -> Promise[CheckResult]:
+        """The result of a check that begins after this call. A check that is running is cancelled."""
+        state = self._state
+        if self._asked is None or self._asked.done:
+            self._asked = Promise()
+        asked, self._asked_s = self._asked, state.now_s
+        if state.runstate is not RunState.RUNNING or self._is_out_of_service:
+            asked.resolve(CheckResult.UNKNOWN)
+        elif self._is_busy:
+            self._is_outdated = True
+            self._events.stop("monitor")
+        else:
+            self._due_s = state.now_s
+        return asked
+
+    def _answer(self, result: CheckResult) -> None:
+        if self._asked is not None:
+            self._asked.resolve(result)
+            self._asked = None
 
     # -- timing -------------------------------------------------------------------------------
 
@@ -91,6 +125,7 @@ class Health:
         if self._state.runstate is RunState.STARTUP:
             self._begin("startup event", self._start_up())
         elif self._is_out_of_service:
+            self._answer(CheckResult.UNKNOWN)
             self._due_s = now_s + self._interval_s
         else:
             self._begin("monitor event", self._look())
@@ -143,15 +178,22 @@ class Health:
 
     async def _look(self) -> None:
         state = self._state
-        began_s = state.now_s
+        began_s, suspensions = state.now_s, state.lease.suspensions
+        self._is_outdated = False
         result = await self._events.run("monitor")
         self._is_busy = False
         if state.runstate is not RunState.RUNNING:
+            self._answer(CheckResult.UNKNOWN)
             return
-        # An address that is leaving lets no new connection in, so a script may take its service for dead.
-        if result.was_cancelled or (not result.is_good and self._is_releasing()):
+        if self._is_outdated:
+            self._due_s = state.now_s
+            return
+        # An address that is leaving lets no new connection in, and services of a suspended node wait for its
+        # databases. A script may then take its service for dead.
+        was_hindered = self._is_releasing() or state.lease.suspensions != suspensions
+        if result.was_cancelled or (not result.is_good and was_hindered):
             state.log(LogLevel.INFO, result.text)
-            self._due_s = state.now_s + CANCELLED_INTERVAL_S
+            self._due_s = state.now_s + (CANCELLED_INTERVAL_S if self._asked is None else ASKED_INTERVAL_S)
             return
         if self._may_be_pause(result, began_s):
             state.log(LogLevel.NOTICE, f"{result.text} (checking again, because of PauseTolerance)")
@@ -164,6 +206,18 @@ class Health:
             state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
         self._due_s = state.now_s + self._interval_s
         self._interval_s = min(2 * self._interval_s, max(state.tunables.monitor_interval, 1))
+        self._answer(self._summary(result))
+        if result.is_good:
+            self._usual_s = state.now_s - began_s
+
+    def _summary(self, result: EventResult) -> CheckResult:
+        state = self._state
+        if state.own.flags & NodeFlag.UNHEALTHY:
+            return CheckResult.BAD
+        if not result.is_good:
+            return CheckResult.UNKNOWN
+        is_delayed = state.now_s - self._asked_s > 2 * self._usual_s + DELAYED_S
+        return CheckResult.DELAYED if is_delayed else CheckResult.GOOD
 
     def _may_be_pause(self, result: EventResult, began_s: float) -> bool:
         """True if a check may have timed out only because of a pause or a network gap that is tolerated."""
@@ -195,6 +249,7 @@ class Health:
 
     def _recover(self, reason: str) -> bool:
         self._complaint = ""
+        self.was_healthy = True
         if not self._change_own(NodeFlag(0), NodeFlag.UNHEALTHY, reason):
             return False
         self._state.emit(TellAdministrator("healthy"))

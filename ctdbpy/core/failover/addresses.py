@@ -387,8 +387,17 @@ class Addresses:
 
     def available(self) -> list[Entry]:
         """The addresses that this node could serve now."""
-        if not self.is_well:
+        return self._possible() if self.is_well else []
+
+    def fallback(self, *, may_take: bool) -> list[Entry]:
+        """The addresses that this node keeps, and with `may_take` takes, if no other node can serve them."""
+        state = self._state
+        if state.runstate is not RunState.RUNNING or state.own.flags & ~NodeFlag.UNHEALTHY:
             return []
+        kept = [entry for entry in self.table.here.values() if not entry.is_leaving]
+        return kept + [entry for entry in self._possible() if may_take and not entry.is_here]
+
+    def _possible(self) -> list[Entry]:
         return [
             entry
             for entry in self.table.entries.values()

@@ -13,7 +13,8 @@ Source: docs/reference 7.14, 7.17.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
+from dataclasses import replace
 from typing import Final
 
 from ctdbpy.core.failover.allocation import Address, Plan
@@ -35,11 +36,15 @@ _WORDS: Final = (
 
 @immutable
 class Answer:
-    """A connected node's answers to GET_PUBLIC_IPS: all addresses it knows, and those it could serve now."""
+    """A connected node's answers to GET_PUBLIC_IPS: all addresses it knows, and those it could serve now.
+
+    fallback: Those that it would keep or take if no other node can serve them.
+    """
 
     pnn: int
     known: tuple[PublicIp, ...]
     available: tuple[PublicIp, ...] = ()
+    fallback: tuple[PublicIp, ...] = ()
 
 
 @immutable
@@ -62,6 +67,18 @@ class Survey:
             for address in self.addresses
         )
 
+    def leaving(self, pnns: Container[int]) -> list[Address]:
+        """The addresses that could stay on one of these nodes, but that a plan would move to another."""
+        return [each for each in self.addresses if each.may_stay and each.available_on and each.pnn in pnns]
+
+    def limited(self, targets: Mapping[str, frozenset[int]]) -> Survey:
+        """The same survey, in which the addresses in `targets` may go only to the nodes named there."""
+        addresses = (
+            replace(each, available_on=each.available_on & targets[each.ip]) if each.ip in targets else each
+            for each in self.addresses
+        )
+        return Survey(tuple(addresses), self.holders)
+
 
 @immutable
 class Transfer:
@@ -72,6 +89,7 @@ class Transfer:
         holders: Nodes that have the address. All must release it before another node takes it.
         others: Nodes that are only told which node has the address. Nothing waits for their answers.
         is_urgent: The address is not on its next node, or on other nodes as well.
+        is_kept: The address stays on a node that cannot serve it well. That node gets no order.
     """
 
     order: PublicIp
@@ -79,6 +97,7 @@ class Transfer:
     others: tuple[int, ...]
     is_urgent: bool
     reason: str
+    is_kept: bool = False
 
     @property
     def taker(self) -> int | None:
@@ -89,58 +108,46 @@ class Transfer:
         return None if self.order.pnn == UNKNOWN_PNN else self.order.pnn
 
 
-def survey_of(
-    answers: Iterable[Answer], flags: Mapping[int, NodeFlag], *, hosts_when_all_disabled: bool = False
-) -> Survey:
-    """Combine the answers of all nodes.
+def survey_of(answers: Iterable[Answer], flags: Mapping[int, NodeFlag]) -> Survey:
+    """Combine the answers of all nodes. `flags` are those of all nodes, also of those that did not answer.
 
     Only a node's statements about itself count. If two nodes say that they have an address, both are holders,
     and the plan starts from the one with the higher number, as upstream's does.
 
-    Args:
-        flags: The flags of all nodes, also of those that did not answer.
-        hosts_when_all_disabled: NoIPHostOnAllDisabled is 0. If no node is healthy, every active node then
-            counts as able to serve all addresses that it knows.
+    An address that can neither stay nor go to a healthy node is available on the nodes that offer it as a
+    fallback.
     """
-    return at_once(survey_in_slices(answers, flags, hosts_when_all_disabled=hosts_when_all_disabled))
+    return at_once(survey_in_slices(answers, flags))
 
 
-def survey_in_slices(
-    answers: Iterable[Answer], flags: Mapping[int, NodeFlag], *, hosts_when_all_disabled: bool = False
-) -> Sliced[Survey]:
+def survey_in_slices(answers: Iterable[Answer], flags: Mapping[int, NodeFlag]) -> Sliced[Survey]:
     """`survey_of` in slices."""
-    answers = sorted(answers, key=lambda answer: answer.pnn)
-    is_last_resort = hosts_when_all_disabled and not any(not each for each in flags.values())
     known: dict[str, set[int]] = {}
     able: dict[str, set[int]] = {}
+    willing: dict[str, set[int]] = {}
     holders: dict[str, set[int]] = {}
-    for answer in answers:
+    for answer in sorted(answers, key=lambda answer: answer.pnn):
         for ip in answer.known:
             known.setdefault(ip.address.host, set()).add(answer.pnn)
             if ip.pnn == answer.pnn:
                 holders.setdefault(ip.address.host, set()).add(answer.pnn)
         own = flags.get(answer.pnn, NodeFlag.DISCONNECTED)
-        if is_last_resort and not own & NodeFlag.INACTIVE:
-            available = answer.known
-        elif own:
-            available = ()
-        else:
-            available = answer.available
-        for ip in available:
-            able.setdefault(ip.address.host, set()).add(answer.pnn)
-        yield 2 * (len(answer.known) + len(available))
-    return Survey(
-        tuple(
-            Address(
-                ip,
-                max(holders.get(ip, ()), default=None),
-                frozenset(pnns | able.get(ip, set())),
-                frozenset(able.get(ip, ())),
-            )
-            for ip, pnns in known.items()
-        ),
-        {ip: frozenset(holders.get(ip, ())) for ip in known},
-    )
+        if not own:
+            for ip in answer.available:
+                able.setdefault(ip.address.host, set()).add(answer.pnn)
+                known.setdefault(ip.address.host, set()).add(answer.pnn)
+        if not own & ~NodeFlag.UNHEALTHY:
+            for ip in (*answer.fallback, *(answer.available if own else ())):
+                willing.setdefault(ip.address.host, set()).add(answer.pnn)
+        yield 2 * (len(answer.known) + len(answer.available) + len(answer.fallback))
+    addresses = []
+    for host, pnns in known.items():
+        holder = max(holders.get(host, ()), default=None)
+        may_stay = holder in willing.get(host, ())
+        available_on = able.get(host, () if may_stay else willing.get(host, ()))
+        addresses.append(Address(host, holder, frozenset(pnns), frozenset(available_on), may_stay))
+        yield 2
+    return Survey(tuple(addresses), {ip: frozenset(holders.get(ip, ())) for ip in known})
 
 
 def hindrances_of(flags: Mapping[int, NodeFlag]) -> dict[int, str]:
@@ -177,6 +184,7 @@ def transfers_in_slices(survey: Survey, plan: Plan) -> Sliced[tuple[Transfer, ..
                 others=tuple(pnn for pnn in releasers if pnn not in holders),
                 is_urgent=holders != (frozenset() if taker is None else {taker}),
                 reason=placement.reason,
+                is_kept=taker is not None and taker not in addresses[ip].available_on,
             )
         )
         yield DECODED + len(releasers)
@@ -185,4 +193,6 @@ def transfers_in_slices(survey: Survey, plan: Plan) -> Sliced[tuple[Transfer, ..
 
 def may_take(transfer: Transfer, released_by: Iterable[int]) -> bool:
     """The order rule: True once every node that had the address has released it."""
-    return transfer.taker is not None and frozenset(transfer.holders) <= frozenset(released_by)
+    if transfer.taker is None or transfer.is_kept:
+        return False
+    return frozenset(transfer.holders) <= frozenset(released_by)

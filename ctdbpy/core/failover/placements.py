@@ -1,16 +1,19 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The reason why each public address is where it is. Every node keeps these reasons.
+"""The reason why each public address is where it is, and its owner. Every node keeps these.
 
 The leader sends the reason for each move to all connected nodes. If a tool moves an address, the node that
 takes it sends the reason. The leader also sends all known reasons to each newly connected node. So any node
 can answer `ctdbctl why ADDRESS`, also after the leader has failed.
+
+The owner is the node that has the address, or that had to give it up and gets it back when it returns. A new
+leader may have just started, so the other nodes tell it of addresses that are not on their owner.
 
 Source: docs/protocol.md, "Own controls and messages".
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from itertools import islice
@@ -39,6 +42,8 @@ class PlacementReasons:
         self._news: dict[str, Reason] = {}
         #: Nodes to which this node, as leader, has sent all reasons.
         self._told: set[int] = set()
+        #: The leader that this node has told of addresses that are not on their owner.
+        self._told_leader = NOBODY
 
     def begin(self) -> None:
         """Listen for the reasons of other nodes."""
@@ -51,13 +56,20 @@ class PlacementReasons:
         for address, placement in plan.placements.items():
             pnn = NOBODY if placement.pnn is None else placement.pnn
             known = self._known.get(address)
+            owner = placement.address.pnn if known is None else _owner(known)
+            if owner in placement.address.available_on and placement.pnn is not None:
+                # The owner could have served it, so the address belongs where the plan puts it.
+                owner = pnn
             if known is None or known.pnn != pnn or placement.is_move:
-                self.decided(address, pnn, placement.reason)
+                self.decided(address, pnn, placement.reason, owner)
+            elif owner != _owner(known):
+                self.decided(address, pnn, known.text, owner)
 
-    def decided(self, address: str, pnn: int, why: str) -> None:
-        """Note why an address goes to node `pnn`, or to no node (`NOBODY`)."""
+    def decided(self, address: str, pnn: int, why: str, owner: int | None = None) -> None:
+        """Note why an address goes to node `pnn`, or to no node (`NOBODY`). By default that is its owner."""
         state = self._state
-        reason = Reason(state.wall_us, pnn, state.pnn, 0, KIND, reason_text(why))
+        flags = 0 if owner is None or owner == pnn else owner + 1
+        reason = Reason(state.wall_us, pnn, state.pnn, flags, KIND, reason_text(why))
         self._keep(address, reason)
         self._news[address] = reason
 
@@ -72,6 +84,10 @@ class PlacementReasons:
         self._told |= late
         if not state.is_leader:
             self._told.clear()
+        if state.leader != self._told_leader:
+            self._told_leader = state.leader
+            displaced = {address: reason for address, reason in self._known.items() if reason.flags}
+            self._tell(others & {state.leader}, displaced, is_news=False)
         if self._news:
             self._tell(others - late, self._news, is_news=True)
             self._news = {}
@@ -121,10 +137,22 @@ class PlacementReasons:
         reason = self._known.get(address)
         return reason.text if reason else ""
 
+    def owners(self) -> Mapping[str, int]:
+        """By address, its owner, if one is known."""
+        return {
+            address: pnn for address, reason in self._known.items() if (pnn := _owner(reason)) is not None
+        }
+
     def report(self, address: str | None) -> Placements:
         """The reason for one address, or for all (None)."""
         chosen = self._known if address is None else {address} & self._known.keys()
         return Placements(False, tuple(Placement(SockAddr(each), self._known[each]) for each in chosen))
+
+
+def _owner(reason: Reason) -> int | None:
+    if reason.flags:
+        return reason.flags - 1
+    return None if reason.pnn == NOBODY else reason.pnn
 
 
 def _parts(items: Iterable[tuple[str, Reason]]) -> Iterator[list[tuple[str, Reason]]]:

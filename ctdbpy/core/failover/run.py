@@ -9,12 +9,14 @@ Source: docs/reference 7.14; docs/allocation.md.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from itertools import count
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.failover.allocation import Algorithm, Plan, Rules, allocate_in_slices
+from ctdbpy.core.failover.comparison import Comparison
 from ctdbpy.core.failover.moves import (
     Answer,
     Survey,
@@ -24,6 +26,7 @@ from ctdbpy.core.failover.moves import (
     survey_in_slices,
     transfers_in_slices,
 )
+from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.slices import DECODED, ORDERED, SLICE, Slicer
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.requests import Reply
@@ -60,7 +63,8 @@ class Run:
         take_up: Called before each survey. It marks all requests so far as served by this run, and returns
             the nodes to rebalance.
         has_news: Returns True if a run was requested after the last `take_up`.
-        planned: Called with the plan.
+        reasons: Knows the owners of addresses, and is told the plan.
+        comparison: Says which nodes are better than an unhealthy one.
         homes: Reads the home nodes of addresses.
         only_looks: Move addresses only if no node has one that could be served, or if several nodes have it.
     """
@@ -73,7 +77,8 @@ class Run:
         may_go_on: Callable[[], bool],
         take_up: Callable[[], frozenset[int]],
         has_news: Callable[[], bool],
-        planned: Callable[[Plan], None],
+        reasons: PlacementReasons,
+        comparison: Comparison,
         homes: Callable[[], Awaitable[Mapping[str, int]]],
         *,
         only_looks: bool = False,
@@ -84,7 +89,8 @@ class Run:
         self._may_go_on = may_go_on
         self._take_up = take_up
         self._has_news = has_news
-        self._planned = planned
+        self._reasons = reasons
+        self._comparison = comparison
         self._homes = homes
         self._only_looks = only_looks
         self._until_s = state.now_s + 3 * max(state.tunables.takeover_timeout, 1)
@@ -99,6 +105,10 @@ class Run:
         self.is_blind = False
         #: `only_looks` was set, and every address was where it should be.
         self.is_needless = False
+        #: The plan moves at least one address.
+        self.has_moves = False
+        #: Suspended nodes that have addresses. These stay: the node goes on with them, or drops them itself.
+        self.suspended: set[int] = set()
 
     # -- the run --------------------------------------------------------------------------------------
 
@@ -110,12 +120,13 @@ class Run:
         decision = await self._decide()
         if decision is None:
             return
-        self._planned(decision.plan)
+        self._reasons.planned(decision.plan)
         if decision.survey.is_idle:
             return
         transfers = await self._slicer.do(transfers_in_slices(decision.survey, decision.plan))
         urgent = [each for each in transfers if each.is_urgent]
         if urgent:
+            self.has_moves = True
             self._explain(urgent)
             await self._announce(
                 decision.nodes, {pnn for each in urgent for pnn in (each.taker, *each.holders)}
@@ -140,7 +151,8 @@ class Run:
             rebalance = self._take_up()
             nodes = state.connected()
             homes = await self._homes()
-            answers = await self._ask(nodes)
+            unhealthy = {pnn for pnn in nodes if state.nodes[pnn].flags & NodeFlag.UNHEALTHY}
+            answers = await self._ask(nodes, unhealthy)
             if answers is None:
                 self.is_blind = True
                 return None
@@ -150,13 +162,13 @@ class Run:
             if self._has_news() and not is_last:
                 continue
             flags = {node.pnn: node.flags for node in state.nodes}
-            everywhere = state.tunables.no_ip_host_on_all_disabled == 0
-            survey = await self._slicer.do(
-                survey_in_slices(answers, flags, hosts_when_all_disabled=everywhere)
-            )
+            # A node that has recovered only after its answer has offered no address.
+            flags |= {pnn: flags[pnn] | NodeFlag.UNHEALTHY for pnn in unhealthy & flags.keys()}
+            survey = await self._slicer.do(survey_in_slices(answers, flags))
             if self._only_looks and not survey.is_wrong:
                 self.is_needless = True
                 return None
+            survey = self._only_to_better(survey, flags)
             plan = await self._slicer.do(
                 allocate_in_slices(survey.addresses, self._rules(rebalance, homes, flags))
             )
@@ -165,6 +177,12 @@ class Run:
             if is_last or not self._has_news():
                 return _Decision(nodes, answers, survey, plan)
         raise AssertionError("the last survey always ends the loop")
+
+    def _only_to_better(self, survey: Survey, flags: Mapping[int, NodeFlag]) -> Survey:
+        """Let an address leave an unhealthy node only for one that is shown to be better."""
+        unhealthy = {pnn for pnn, own in flags.items() if own == NodeFlag.UNHEALTHY} - self.suspended
+        targets = self._comparison.targets(survey.leaving(unhealthy))
+        return survey.limited(targets | {each.ip: frozenset() for each in survey.leaving(self.suspended)})
 
     async def _order(self, transfers: Iterable[Transfer], says: dict[int, dict[str, int]]) -> None:
         """Send the orders for all addresses side by side. The daemon can do other work between batches."""
@@ -198,11 +216,12 @@ class Run:
             rebalance=rebalance,
             homes=homes,
             hindrances=hindrances_of(flags),
+            owners=self._reasons.owners(),
         )
 
     # -- step by step -----------------------------------------------------------------------------------
 
-    async def _ask(self, nodes: list[int]) -> list[Answer] | None:
+    async def _ask(self, nodes: list[int], unhealthy: set[int]) -> list[Answer] | None:
         """Ask which addresses each node knows, has and could serve.
 
         Returns None if a node does not answer: it might have any address.
@@ -217,20 +236,50 @@ class Run:
             for pnn in nodes
         ]
         answers = []
+        self.suspended.clear()
         for pnn, known, available in asked:
             lists = [self._ips(pnn, await each) for each in (known, available)]
             await self._slicer.spend(sum(DECODED * len(each.ips) for each in lists if each is not None))
             if lists[0] is not None and lists[1] is not None:
                 answers.append(Answer(pnn, lists[0].ips, lists[1].ips))
+        if len(answers) < len(nodes):
+            return None
+        completed = await self._runner.gather(
+            "fallback", [self._with_fallback(each, each.pnn in unhealthy) for each in answers]
+        )
+        answers = [each for each in completed if each is not None]
         return answers if len(answers) == len(nodes) else None
 
-    def _ips(self, pnn: int, reply: Reply) -> PublicIpList | None:
-        if not self._note(pnn, Control.GET_PUBLIC_IPS, reply):
+    async def _with_fallback(self, answer: Answer, is_unhealthy: bool) -> Answer | None:
+        """If a node is unhealthy, or cannot serve an address that it has, ask what it would keep or take."""
+        state, pnn = self._state, answer.pnn
+        held = tuple(ip for ip in answer.known if ip.pnn == pnn)
+        node = state.peer(pnn)
+        if node is None or node.flags & ~NodeFlag.UNHEALTHY or not answer.known:
+            return answer
+        if not is_unhealthy and len(held) <= sum(ip.pnn == pnn for ip in answer.available):
+            return answer
+        if not self._comparison.can_ask(pnn):
+            return replace(answer, fallback=held if node.flags or is_unhealthy else ())
+        reply = await self._call(pnn, Control.GET_FALLBACK_IPS)
+        if reply.error == IN_RECOVERY:
+            if not held or pnn not in state.sharing():
+                return answer
+            self.suspended.add(pnn)
+            return replace(answer, fallback=held)
+        fallback = self._ips(pnn, reply, Control.GET_FALLBACK_IPS)
+        if fallback is None:
+            return None
+        await self._slicer.spend(DECODED * len(fallback.ips))
+        return replace(answer, fallback=fallback.ips)
+
+    def _ips(self, pnn: int, reply: Reply, opcode: Control = Control.GET_PUBLIC_IPS) -> PublicIpList | None:
+        if not self._note(pnn, opcode, reply):
             return None
         try:
             return PublicIpList.unpack(reply.data)
         except ProtocolError as error:
-            self.failures.setdefault(pnn, f"GET_PUBLIC_IPS: {error}")
+            self.failures.setdefault(pnn, f"{opcode.name}: {error}")
             return None
 
     async def _announce(self, nodes: list[int], concerned: set[int | None]) -> None:

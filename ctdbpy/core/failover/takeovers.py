@@ -15,7 +15,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel, Unlisten
-from ctdbpy.core.failover.allocation import Plan
+from ctdbpy.core.failover.comparison import Comparison
+from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.run import Run
 from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.moments import earliest
@@ -62,8 +63,9 @@ class Takeovers:
 
     Args:
         blame: Gives ban credits to a node that makes a run fail.
-        planned: Called with the plan of each run of this node.
+        reasons: Knows the owners of addresses, and is told the plan of each run of this node.
         homes: Reads the home nodes of addresses.
+        can_ask: True if a node knows CHECK_HEALTH and GET_FALLBACK_IPS.
     """
 
     def __init__(
@@ -72,14 +74,16 @@ class Takeovers:
         runner: Runner,
         routing: Routing,
         blame: Callable[[int, str], None],
-        planned: Callable[[Plan], None],
+        reasons: PlacementReasons,
         homes: Callable[[], Awaitable[Mapping[str, int]]],
+        can_ask: Callable[[int], bool],
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._blame = blame
-        self._planned = planned
+        self._reasons = reasons
+        self._comparison = Comparison(state, runner, routing, can_ask, self.want)
         self._homes = homes
         self._requests: deque[_Request] = deque()
         self._disabled_since_s = 0.0
@@ -224,6 +228,8 @@ class Takeovers:
         self._hold_s = None
         self.wanted = False
         self._has_to_look = False
+        if self._seen:
+            self._comparison.flags_changed((), ())
         self._seen = ()
         self._rebalance.clear()
         if not state.active():
@@ -239,6 +245,7 @@ class Takeovers:
         state = self._state
         flags = tuple(node.flags for node in state.nodes)
         if flags != self._seen:
+            self._comparison.flags_changed(self._seen, flags)
             self._seen = flags
             self.want()
 
@@ -293,7 +300,8 @@ class Takeovers:
             self._may_run,
             take_up,
             has_news,
-            self._planned,
+            self._reasons,
+            self._comparison,
             self._homes,
             only_looks=only_looks,
         )
@@ -314,6 +322,11 @@ class Takeovers:
 
     async def _end(self, run: Run, requests: list[_Request]) -> None:
         state = self._state
+        # The event `ipreallocated` would cancel the checks that the nodes are running for the comparison.
+        if not run.has_moves and not run.failures and await self._comparison.ends_soon():
+            self._requests.extendleft(reversed(requests))
+            self.want()
+            return
         if not run.is_blind and not run.is_needless:
             await run.tell()
         if run.failures:
@@ -324,6 +337,8 @@ class Takeovers:
             self._find_fault(run)
         else:
             self._failed_runs = 0
+            if run.suspended and not self.wanted:
+                self._retry_s = state.now_s + self._again_s()
         self._answer(requests, _AGAIN if run.failures else state.pnn)
 
     def _again_s(self) -> float:

@@ -27,8 +27,10 @@ EARLY_COMMITS: Final = "early-commits"
 HISTORIES: Final = "histories"
 #: Feature: as holder of a lock file that decides, the node writes the generation into it.
 LOCK_VALUE: Final = "lock-value"
+#: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
+HEALTH_CHECKS: Final = "health-checks"
 #: What this release can do and older ones cannot, one word each.
-FEATURES: Final = (AGREES, EMPTY_COPIES, EARLY_COMMITS, HISTORIES, LOCK_VALUE)
+FEATURES: Final = (AGREES, EMPTY_COPIES, EARLY_COMMITS, HISTORIES, LOCK_VALUE, HEALTH_CHECKS)
 
 
 def own_profile(state: State) -> Profile:

@@ -152,6 +152,11 @@ CAUSES = {
         "WARNING: node 0 is unhealthy: 50.samba failed",
         "'ctdbctl script status' on node 0",
     ),
+    "all nodes share a fault": (
+        sight(*[NodeFlag.UNHEALTHY] * 3, reasons=(said(0, "50.samba failed", NodeFlag.UNHEALTHY),)),
+        "ERROR: no node is healthy, so the public addresses stay where they are: 50.samba failed",
+        "repair what the nodes share",
+    ),
     "a link flaps": (
         sight(reasons=(said(2, "its link broke 12 times", kind=TROUBLE),)),
         "WARNING: node 2: its link broke 12 times",

@@ -98,19 +98,17 @@ def test_a_node_with_a_flag_can_serve_no_address_despite_its_report(flag: NodeFl
     assert _by_ip(survey) == {ONE: (1, {0, 1}, {0})}
 
 
-def test_disabled_nodes_serve_if_there_are_no_others_and_the_tunable_allows_it() -> None:
-    flags = {
-        0: NodeFlag.PERMANENTLY_DISABLED,
-        1: NodeFlag.UNHEALTHY | NodeFlag.STOPPED,
-        2: NodeFlag.UNHEALTHY,
-    }
-    answers = [_answer(pnn, {ONE: None}) for pnn in flags]
-    assert survey_of(answers, flags).addresses[0].available_on == frozenset()
-    survey = survey_of(answers, flags, hosts_when_all_disabled=True)
-    assert survey.addresses[0].available_on == {0, 2}
-    flags[1] = HEALTHY
-    survey = survey_of(answers, flags, hosts_when_all_disabled=True)
-    assert survey.addresses[0].available_on == frozenset()
+def test_an_unhealthy_node_is_a_fallback_only_if_no_node_is_healthy_and_the_address_cannot_stay() -> None:
+    flags = {0: NodeFlag.PERMANENTLY_DISABLED, 1: NodeFlag.UNHEALTHY, 2: NodeFlag.UNHEALTHY}
+
+    def place(holder: int) -> int | None:
+        known = (_ip(ONE, holder),)
+        answers = [Answer(pnn, known, () if own else known, known) for pnn, own in flags.items()]
+        return _run(answers, flags)[1][0].taker
+
+    assert (place(0), place(2)) == (1, 2)
+    flags[3] = HEALTHY
+    assert (place(0), place(2)) == (3, 3)
 
 
 def test_a_cluster_without_addresses_or_without_a_node_to_serve_them_is_idle() -> None:

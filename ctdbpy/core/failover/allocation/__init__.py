@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Plans which node serves which public address, with a reason for each.
 
-Call `allocate(addresses, rules)`. The algorithms and their results are upstream's.
+Call `allocate(addresses, rules)`. The algorithms are upstream's, and without `Rules.owners` so are their
+results.
 
 Source: docs/reference 7.17; docs/allocation.md.
 """

@@ -10,6 +10,7 @@ from bisect import insort
 from collections import Counter
 from itertools import repeat
 
+from ctdbpy.core.failover.allocation import owners
 from ctdbpy.core.failover.allocation.tables import NOWHERE, Assignment
 
 #: The balancing stops after as many steps as there are addresses, plus this number, as upstream's does.
@@ -31,23 +32,21 @@ def allocate_by_turns(table: Assignment) -> None:
         else:
             table.place(index, home, f"node {home} is its home")
     table.unassign_unsuitable()
-    _place_unassigned(table, _count(table))
+    _place_unassigned(table)
 
 
 def allocate_evenly(table: Assignment) -> None:
     """Nondeterministic: addresses without a node go to nodes with the fewest, then numbers are balanced."""
     table.unassign_unsuitable()
-    numbers = _count(table)
-    _place_unassigned(table, numbers)
+    owners.place_on_owners(table)
+    _place_unassigned(table)
     if not table.rules.no_failback and not table.rules.no_takeover:
-        _even_out(table, numbers)
+        owners.give_back(table, range(table.rules.nodes))
+        _even_out(table)
 
 
-def _count(table: Assignment) -> Counter[int]:
-    return Counter(pnn for pnn in table.nodes if pnn != NOWHERE)
-
-
-def _place_unassigned(table: Assignment, numbers: Counter[int]) -> None:
+def _place_unassigned(table: Assignment) -> None:
+    numbers = table.count()
     for index in table.unassigned():
         pnn = _emptiest(table, index, numbers)
         table.place(index, pnn, f"node {pnn} has the fewest addresses ({numbers[pnn]})")
@@ -58,11 +57,17 @@ def _emptiest(table: Assignment, index: int, numbers: Counter[int]) -> int:
     return min(table.addresses[index].available_on, key=lambda pnn: (numbers[pnn], pnn))
 
 
-def _even_out(table: Assignment, numbers: Counter[int]) -> None:
+def _even_out(table: Assignment) -> None:
     """Balance the numbers of addresses until nodes that can serve the same address differ by at most one.
 
-    Each step moves the first address of the fullest node, as upstream's does.
+    Each step moves the first address of the fullest node, as upstream's does. Addresses that are not on their
+    owner come before all others.
     """
+    numbers, displaced = table.count(), owners.displaced(table)
+
+    def rank(index: int) -> tuple[bool, int]:
+        return index not in displaced, index
+
     holdings: dict[int, list[int]] = {}
     # Numbers are compared among the nodes that could serve the same address. Many addresses share such a set.
     sharers: dict[frozenset[int], None] = {}
@@ -70,6 +75,8 @@ def _even_out(table: Assignment, numbers: Counter[int]) -> None:
         if pnn != NOWHERE:
             holdings.setdefault(pnn, []).append(index)
             sharers.setdefault(table.addresses[index].available_on)
+    for indexes in holdings.values():
+        indexes.sort(key=rank)
     teams = [sorted(team) for team in sharers]
     for _ in repeat(None, len(table.addresses) + _EXTRA_STEPS):
         fullest = _fullest_of_uneven(teams, numbers)
@@ -83,7 +90,7 @@ def _even_out(table: Assignment, numbers: Counter[int]) -> None:
         choice = f"node {fullest} had {numbers[fullest]} addresses, node {pnn} had {numbers[pnn]}"
         table.place(index, pnn, choice)
         del holdings[fullest][0]
-        insort(holdings.setdefault(pnn, []), index)
+        insort(holdings.setdefault(pnn, []), index, key=rank)
         numbers[fullest] -= 1
         numbers[pnn] += 1
 

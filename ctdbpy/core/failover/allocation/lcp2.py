@@ -4,7 +4,8 @@
 The cost of an address on a node is the sum of its squared distances to the other addresses there. The
 imbalance of a node is the sum of the squared distances over all pairs of its addresses. Addresses without a
 node go where their cost is lowest. Then nodes that had no address, or are to be rebalanced, get addresses
-from the most imbalanced nodes, as long as each move improves the balance.
+from the most imbalanced nodes, as long as each move improves the balance. They get their own addresses first
+(`owners`), then those of absent nodes, and those of bystanders last.
 
 Upstream calculates all sums again in each step. Here each step only adds its changes, with the same results.
 Upstream's sums overflow at 32 bits, these do not: see docs/allocation.md.
@@ -15,9 +16,10 @@ Source: docs/reference 7.17.
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Final
 
+from ctdbpy.core.failover.allocation import owners
 from ctdbpy.core.failover.allocation.distances import Distances
 from ctdbpy.core.failover.allocation.tables import NOWHERE, Assignment
 from ctdbpy.core.failover.slices import Sliced
@@ -35,12 +37,20 @@ def allocate_apart(table: Assignment) -> Iterator[int]:
     table.unassign_unsuitable()
     distances = Distances(table.keys)
     # A node without addresses has probably just become healthy, so it may get addresses from other nodes.
-    targets = (set(range(table.rules.nodes)) - set(table.nodes)) | {
-        pnn for pnn in table.rules.rebalance if 0 <= pnn < table.rules.nodes
-    }
+    empty = set(range(table.rules.nodes)) - set(table.nodes)
+    rebalance = {pnn for pnn in table.rules.rebalance if 0 <= pnn < table.rules.nodes}
+    has_history = bool(owners.displaced(table))
+    owners.place_on_owners(table)
     yield from _place_unassigned(table, distances)
-    if targets and not table.rules.no_failback and not table.rules.no_takeover:
-        yield from _Failback(table, distances, sorted(targets)).run()
+    if table.rules.no_failback or table.rules.no_takeover:
+        return
+    if has_history:
+        owners.give_back(table, empty)
+        if empty := owners.short_of_addresses(table, empty):
+            yield from _Failback(table, distances, sorted(empty), owners.displaced(table)).run()
+            empty = owners.short_of_addresses(table, empty)
+    if targets := empty | rebalance:
+        yield from _Failback(table, distances, sorted(targets), range(len(table.nodes))).run()
 
 
 class _Costs:
@@ -146,10 +156,16 @@ class _Move:
 
 
 class _Failback:
-    """Moves addresses from the most imbalanced nodes to the target nodes, one at a time."""
+    """Moves addresses from the most imbalanced nodes to the target nodes, one at a time.
 
-    def __init__(self, table: Assignment, distances: Distances, targets: list[int]) -> None:
+    Only addresses with an index in `movable` move.
+    """
+
+    def __init__(
+        self, table: Assignment, distances: Distances, targets: list[int], movable: Container[int]
+    ) -> None:
         self._table = table
+        self._movable = movable
         self._distances = distances
         able = frozenset[int]().union(*{address.available_on for address in table.addresses})
         self._targets = [pnn for pnn in targets if pnn in able]
@@ -206,6 +222,8 @@ class _Failback:
         ):
             return None
         costs = yield from self._costs_of(source)
+        if not costs.rows:
+            return None
         changes = [low - own[index] for low, index in zip(costs.lowest, costs.rows, strict=True)]
         position = changes.index(min(changes))
         move = self._move(source, costs, position, costs.cheapest[position])
@@ -235,7 +253,7 @@ class _Failback:
     def _costs_of(self, source: int) -> Sliced[_Costs]:
         if source not in self._costs:
             targets = [target for target in self._targets if target != source]
-            costs = _Costs(list(self._holdings[source]), targets)
+            costs = _Costs([index for index in self._holdings[source] if index in self._movable], targets)
             yield from costs.fill(self._table, self._distances, self._imbalances)
             self._costs[source] = costs
         return self._costs[source]
@@ -258,7 +276,8 @@ class _Failback:
         self._costs.pop(target, None)
         self._costs[source].drop(self._costs[source].rows.index(index))
         for pnn, costs in self._costs.items():
-            squares = at_source if pnn == source else self._distances.squares(index, costs.rows)
+            is_known = pnn == source and len(costs.rows) == len(at_source)
+            squares = at_source if is_known else self._distances.squares(index, costs.rows)
             if costs.has(target):
                 costs.add(target, squares, move.added)
             if costs.has(source):

@@ -67,6 +67,7 @@ def allocate_in_slices(addresses: Iterable[Address], rules: Rules) -> Sliced[Pla
             counts.allocate_evenly(table)
         case Algorithm.LCP2:
             yield from lcp2.allocate_apart(table)
+    table.keep_unplaced()
     placements = {}
     for index, (address, pnn) in enumerate(zip(table.addresses, table.nodes, strict=True)):
         placements[address.ip] = Placement(address, None if pnn == NOWHERE else pnn, table.why(index))

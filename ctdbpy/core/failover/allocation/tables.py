@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
@@ -32,12 +33,16 @@ class Algorithm(IntEnum):
 
 @immutable
 class Address:
-    """A public address: the node that has it, those configured for it, and those that could serve it now."""
+    """A public address: the node that has it, those configured for it, and those that could serve it now.
+
+    may_stay: If no node gets it, it stays where it is, although that node is not in `available_on`.
+    """
 
     ip: str
     pnn: int | None
     known_by: frozenset[int]
     available_on: frozenset[int]
+    may_stay: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +55,7 @@ class Rules:
         no_failback: NoIPFailback: an address never leaves a node that can serve it. Ignored by DETERMINISTIC.
         rebalance: Nodes to which addresses may move although they have some already. Only for LCP2.
         homes: Home nodes by IP address. Only for DETERMINISTIC; nodes take turns for all other addresses.
+        owners: By IP address, the node that has it or had to give it up. Ignored by DETERMINISTIC.
         hindrances: Why nodes may not serve addresses, in words that fit "node 2 is ...".
     """
 
@@ -60,6 +66,7 @@ class Rules:
     rebalance: frozenset[int] = frozenset()
     homes: Mapping[str, int] = field(default_factory=dict)
     hindrances: Mapping[int, str] = field(default_factory=dict)
+    owners: Mapping[str, int] = field(default_factory=dict)
 
 
 @lru_cache(maxsize=1 << 14)
@@ -98,10 +105,20 @@ class Assignment:
                 self.nodes[index] = NOWHERE
                 self.causes[index] = f"node {pnn} is {self.hindrance(address, pnn)}"
 
+    def keep_unplaced(self) -> None:
+        """Leave addresses that no node got where they are, if they may stay."""
+        for index, address in enumerate(self.addresses):
+            if self.nodes[index] == NOWHERE and address.may_stay and address.pnn is not None:
+                self.place(index, address.pnn, "no node is known to serve it better")
+
     def place(self, index: int, pnn: int, choice: str) -> None:
         """Give an address to a node, with the reason."""
         self.nodes[index] = pnn
         self.choices[index] = choice
+
+    def count(self) -> Counter[int]:
+        """By pnn, the number of addresses."""
+        return Counter(pnn for pnn in self.nodes if pnn != NOWHERE)
 
     def unassigned(self) -> list[int]:
         """The addresses that have no node, and that some node may and could take."""

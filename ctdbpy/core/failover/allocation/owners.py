@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Failback that spares bystanders: a node that returns gets its own addresses, and only as balance needs.
+
+The *owner* of an address is the node that has it, or that had to give it up and has not returned yet
+(`Rules.owners`). Nothing here changes a table in which every address is on its owner, or has none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+
+from ctdbpy.core.failover.allocation.tables import NOWHERE, Assignment
+
+
+def displaced(table: Assignment) -> dict[int, int]:
+    """By index, the owner of each address that is on another node, or on none."""
+    owners = (table.rules.owners.get(address.ip) for address in table.addresses)
+    return {index: pnn for index, pnn in enumerate(owners) if pnn not in (None, table.nodes[index])}
+
+
+def place_on_owners(table: Assignment) -> None:
+    """Give each address without a node to its owner, if that can serve it."""
+    for index in table.unassigned():
+        address = table.addresses[index]
+        owner = table.rules.owners.get(address.ip, NOWHERE)
+        if owner in address.available_on:
+            table.place(index, owner, f"node {owner} had it before")
+
+
+def give_back(table: Assignment, targets: Container[int]) -> None:
+    """Move addresses back to these owners, from the fullest nodes first, while that evens out the numbers."""
+    claims: dict[int, dict[int, list[int]]] = {}
+    for index, owner in displaced(table).items():
+        holder = table.nodes[index]
+        if holder != NOWHERE and owner in targets and owner in table.addresses[index].available_on:
+            claims.setdefault(owner, {}).setdefault(holder, []).append(index)
+    numbers = table.count()
+    for owner, by_holder in sorted(claims.items()):
+        while by_holder:
+            holder = max(by_holder, key=numbers.__getitem__)
+            if numbers[holder] <= numbers[owner] + 1:
+                break
+            table.place(by_holder[holder].pop(), owner, f"node {owner} is back, and had it before")
+            numbers[holder] -= 1
+            numbers[owner] += 1
+            if not by_holder[holder]:
+                del by_holder[holder]
+
+
+def short_of_addresses(table: Assignment, pnns: Iterable[int]) -> set[int]:
+    """Those of these nodes that could serve an address of a node that has at least two more."""
+    numbers = table.count()
+    groups = {(pnn, address.available_on) for pnn, address in zip(table.nodes, table.addresses, strict=True)}
+    return {
+        pnn
+        for pnn in pnns
+        if any(pnn in able and numbers[holder] > numbers[pnn] + 1 for holder, able in groups)
+    }
