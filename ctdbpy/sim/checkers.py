@@ -98,6 +98,9 @@ class Checker:
     def addresses_changed(self, node: SimNode) -> None:
         """The public addresses that a machine answers for have changed."""
 
+    def removing(self, node: SimNode, address: str) -> None:
+        """The daemon of a node has a public address removed from its machine."""
+
     def fencing(self, node: SimNode, target: SimNode) -> None:
         """A node starts the fence command for another one."""
 

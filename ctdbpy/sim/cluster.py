@@ -23,6 +23,7 @@ from ctdbpy.sim.checkers import (
     TransactionsLast,
     referee,
 )
+from ctdbpy.sim.client_checkers import NoHealthyClientCutOff
 from ctdbpy.sim.clients import OWN_THINK_S, Client, Program, own_key
 from ctdbpy.sim.disks import SharedDisk
 from ctdbpy.sim.faults import Faults
@@ -36,6 +37,7 @@ from ctdbpy.sim.network import Network
 from ctdbpy.sim.node import SimNode
 from ctdbpy.sim.power import PowerSwitch
 from ctdbpy.sim.resizing import Administrator
+from ctdbpy.sim.services import Services
 from ctdbpy.sim.site_checkers import FreshTransactions, NeverOlder, ShutOutForGood
 from ctdbpy.sim.transactions import PERSISTENT as PERSISTENT
 from ctdbpy.sim.transactions import LockingTransactor, Transactor, Turn
@@ -149,6 +151,7 @@ class Cluster:
         )
         self._watchdog_s = float(watchdog_timeout_s(WATCHDOG_S, pause_tolerance_s)) if watchdogs else 0.0
         self.nodes: list[SimNode] = []
+        self.services = Services(self)
         self.disk = SharedDisk(self.world) if disks else None
         self.switch = PowerSwitch(self.world, self.nodes, disks=disks) if fencing else None
         for pnn in range(nodes):
@@ -167,6 +170,7 @@ class Cluster:
             self._others,
             self._no_deadlock,
             ClientsAnswered(self.history, self._programs),
+            NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
         )
         if remote:
             lasting = next(each for each in self.checkers if isinstance(each, TransactionsLast))
@@ -329,6 +333,8 @@ class Cluster:
         )
         node.on_disk = self._disk_judged
         node.on_addresses = self._addresses_changed
+        node.on_removal = self._removing
+        node.check_service = self.services.check
         node.on_goodbye = self._goodbye_heard
         node.on_boot = self._watch
         node.on_end = self.node_gone
@@ -424,6 +430,10 @@ class Cluster:
     def _addresses_changed(self, node: SimNode) -> None:
         for checker in self.checkers:
             checker.addresses_changed(node)
+
+    def _removing(self, node: SimNode, address: str) -> None:
+        for checker in self.checkers:
+            checker.removing(node, address)
 
     def _watch(self, node: SimNode) -> None:
         """A node boots: have it report its generations, and the contents that recoveries replace."""

@@ -79,6 +79,8 @@ ODD_LOCK_FAULTS: Final = (
     ("rename_lock", 5),
     ("boot_unmounted", 5),
 )
+#: Only in runs with public addresses. Their methods are in `Services`.
+SERVICE_FAULTS: Final = (("shared_fault", 6), ("service_fails", 4))
 #: Only in runs with two sites.
 SITE_FAULTS: Final = (("cut_line", 6), ("reject_line", 4), ("return_to_election", 2), ("promote", 4))
 #: Only in runs with everyday troubles. Those without a method here have one in `Everyday`.
@@ -120,6 +122,8 @@ class Faults:
             known += ODD_LOCK_FAULTS
         if cluster.network.remote:
             known += SITE_FAULTS
+        if cluster.nodes[0].public_addresses:
+            known += SERVICE_FAULTS
         if everyday:
             known += EVERYDAY_FAULTS
         if only or (everyday and cluster.administrator is None and not cluster.network.remote):
@@ -150,6 +154,7 @@ class Faults:
             act: Callable[[SimNode], None] = (
                 getattr(self, f"_{name}", None)
                 or getattr(self.lost_disks, name, None)
+                or getattr(self._cluster.services, name, None)
                 or getattr(self._everyday, name)
             )
             act(node)
@@ -160,6 +165,7 @@ class Faults:
         Pauses and bans end by themselves.
         """
         self._everyday.mend()
+        self._cluster.services.mend()
         self._network.mend()
         self._cluster.lock.mend()
         if self._cluster.disk is not None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from math import inf
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -98,6 +99,12 @@ class SimNode:
         self.on_goodbye: Callable[[SimNode, int], None] = lambda _node, _pnn: None
         #: Called when the public addresses that this machine answers for have changed.
         self.on_addresses: Callable[[SimNode], None] = lambda _node: None
+        #: Called when the daemon has a public address removed.
+        self.on_removal: Callable[[SimNode, str], None] = lambda _node, _address: None
+        #: Runs the event `monitor` with this id. None: it ends well at once.
+        self.check_service: Callable[[SimNode, int], None] | None = None
+        #: When the daemon last took a step while it was suspended, banned or stopped.
+        self.out_of_service_s = -inf
         #: Called when this node has looked how long the shared disk takes.
         self.on_disk: Callable[[SimNode], None] = lambda _node: None
         self.version = VERSION
@@ -463,6 +470,8 @@ class SimNode:
                         self._look_at_message(effect)
                 self._core_due_s = self.node.deadline_s
                 self.node.validate()
+                if self.node.state.lease.suspended or self.node.state.is_inactive:
+                    self.out_of_service_s = now_s
             self.records.run(now_s)
             taken = self.records.take_upcalls()
             for kind, number, second, data in taken:

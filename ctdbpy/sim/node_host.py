@@ -114,17 +114,22 @@ class SimNodeHost:
     # -- event scripts and addresses --------------------------------------------------------------
 
     def run_event(self, effect: effects.RunEvent) -> None:
-        """Simulated nodes have no scripts: every event ends well at once."""
-        self._answer(inputs.EventEnded(effect.event_id, 0))
+        """The event `monitor` checks the simulated service. Every other event ends well at once."""
+        if effect.name == "monitor" and self._node.check_service is not None:
+            self._node.check_service(self._node, effect.event_id)
+        else:
+            self._answer(inputs.EventEnded(effect.event_id, 0))
 
     def stop_event(self, event_id: int) -> None:
-        """No event runs for long."""
+        """A simulated event runs to its end all the same."""
 
     def tell_administrator(self, event: str, facts: tuple[tuple[str, str], ...]) -> None:
         """Nobody reads notifications of a simulation."""
 
     def change_addresses(self, effect: effects.AddressEffect) -> None:
         """Put or remove an address. Announcements and connections of clients are not simulated."""
+        if isinstance(effect, effects.RemoveAddress):
+            self._node.on_removal(self._node, effect.address)
         match effect:
             case effects.PutAddress() | effects.RemoveAddress():
                 self._node.host.carry_out(effect)

@@ -13,6 +13,8 @@ from ctdbpy.core.effects import JobKind, StartJob, UpdateGuard
 from ctdbpy.core.facts import LockFacts, Membership
 from ctdbpy.core.failover import run as run_of_addresses
 from ctdbpy.core.failover.addresses import Addresses
+from ctdbpy.core.failover.allocation.tables import Assignment
+from ctdbpy.core.failover.comparison import Comparison
 from ctdbpy.core.failover.silence import Silence
 from ctdbpy.core.fencing import fencing
 from ctdbpy.core.fencing.disk_beats import Confirmed, DiskBeats, Event
@@ -56,6 +58,7 @@ from ctdbpy.store.merge import Merge
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire import packets
 from ctdbpy.wire.disk_slots import GivenUp, Slot
+from ctdbpy.wire.extensions import CheckResult
 from ctdbpy.wire.records import RecBuffer, RecordHeader
 
 
@@ -256,6 +259,27 @@ def a_refused_address_is_offered_again_at_once(patch: pytest.MonkeyPatch) -> Non
 
 def addresses_are_never_taken(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(run_of_addresses, "may_take", lambda _transfer, _released: False)
+
+
+def _one_step_is_not_checked(patch: pytest.MonkeyPatch, skipped: CheckResult) -> None:
+    right = Comparison._ask
+
+    async def ask(self: Comparison, pnns: frozenset[int], expected: tuple[CheckResult, ...]) -> object:
+        return dict.fromkeys(pnns, skipped) if skipped in expected else await right(self, pnns, expected)
+
+    patch.setattr(Comparison, "_ask", ask)
+
+
+def an_old_good_result_counts(patch: pytest.MonkeyPatch) -> None:
+    _one_step_is_not_checked(patch, CheckResult.GOOD)
+
+
+def an_old_bad_result_counts(patch: pytest.MonkeyPatch) -> None:
+    _one_step_is_not_checked(patch, CheckResult.BAD)
+
+
+def unhealthy_nodes_keep_no_address(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Assignment, "keep_unplaced", lambda _self: None)
 
 
 def nobody_is_fenced(patch: pytest.MonkeyPatch) -> None:

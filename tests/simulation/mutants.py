@@ -181,6 +181,20 @@ TABLE: tuple[Mutant, ...] = (
         ("revive",),
         addresses=6,
     ),
+    *(
+        Mutant(
+            patch.__name__.replace("_", " "),
+            patch,
+            ("NoHealthyClientCutOff",),
+            ("shared_fault",),
+            addresses=6,
+        )
+        for patch in (
+            mistakes.an_old_good_result_counts,
+            mistakes.an_old_bad_result_counts,
+            mistakes.unhealthy_nodes_keep_no_address,
+        )
+    ),
     Mutant("strangers are believed", mistakes.strangers_are_believed, ("TrueGoodbyes",), ("forge", "revive")),
     Mutant("any caller is a node", mistakes.any_caller_is_a_node, _TWO_OWNERS, ("intrude", "revive")),
     Mutant("nobody is fenced", mistakes.nobody_is_fenced, ("FencedFirst",), _FREEZES, fencing=True),

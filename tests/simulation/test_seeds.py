@@ -223,6 +223,12 @@ def test_each_fault_alone_loses_nothing(fault: str) -> None:
     _replay(runs.Wanted(1, nodes, 8, (fault, "revive")))
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_faults_of_services_move_addresses_only_to_better_nodes(seed: int) -> None:
+    _replay(runs.Wanted(seed, 3, 8, ("shared_fault", "service_fails", "restart", "revive"), addresses=6))
+
+
 @pytest.mark.parametrize("fault", [name for name, _ in (*FENCING_FAULTS, *FAULTS) if "pause" in name])
 def test_no_cluster_continues_beside_a_paused_host_before_it_is_fenced(fault: str, share: slice) -> None:
     for seed in range(1, 4)[share]:
