@@ -33,6 +33,8 @@ _LOCK_IS_OPTIONAL: Final = "not needed to serve"
 STALE: Final = "databases may be stale"
 #: Matches the leader's text while it waits until a lost node is fenced.
 _FENCING: Final = WAITS_FOR_FENCING.format(pnn=r"(\d+)")
+#: A node's report if it keeps addresses that no client can reach.
+_NO_LINK: Final = "none of its public addresses has a link"
 #: Part of a remote node's text if it reaches no node of the main site.
 CUT_OFF: Final = "cut off from the main site"
 
@@ -219,10 +221,13 @@ def _addresses(sight: Sight) -> Iterator[Finding]:
 
 
 def _shared_fault(sight: Sight) -> Iterator[Finding]:
-    """No node is healthy, so unhealthy nodes keep the public addresses."""
+    """Nodes keep the public addresses although they cannot serve them well, because no node is better."""
     holders = sorted({pnn for pnn in sight.addresses.values() if pnn is not None})
     keepers = [pnn for pnn in holders if sight.flags(pnn) == NodeFlag.UNHEALTHY]
-    if keepers and all(node.flags for node in sight.nodes):
+    if holders and all(_NO_LINK in sight.said(pnn, TROUBLE) for pnn in holders):
+        text = "no public address has a link; they stay where they are"
+        yield Finding(Level.ERROR, Cause.NO_SERVICE, text, "look at the switch of the public network")
+    elif keepers and all(node.flags for node in sight.nodes):
         why = sight.reason(keepers[0], NodeFlag.UNHEALTHY)
         text = "no node is healthy, so the public addresses stay where they are" + (f": {why}" if why else "")
         repair = "repair what the nodes share; 'ctdbctl script status' shows more"

@@ -394,7 +394,13 @@ class Addresses:
         state = self._state
         if state.runstate is not RunState.RUNNING or state.own.flags & ~NodeFlag.UNHEALTHY:
             return []
-        kept = [entry for entry in self.table.here.values() if not entry.is_leaving]
+        # If an interface is removed or switched off, the kernel may have removed its addresses, too.
+        kept = [
+            entry
+            for entry in self.table.here.values()
+            if self.table.may_keep(entry)
+            and (self.table.can_carry(entry) or self.operations.carriers(entry.address))
+        ]
         return kept + [entry for entry in self._possible() if may_take and not entry.is_here]
 
     def _possible(self) -> list[Entry]:

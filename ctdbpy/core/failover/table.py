@@ -44,6 +44,8 @@ class Interface:
     name: str
     is_linked: bool = True
     is_marked_up: bool = True
+    #: It was marked down although it had a link. That is an order to give up its addresses, not a fault.
+    is_withdrawn: bool = False
     #: Number of public addresses that this node has on it.
     references: int = 0
 
@@ -215,6 +217,8 @@ class AddressTable:
         """A script or an administrator marks an interface up or down. Returns True if that is a change."""
         is_new = interface.is_marked_up is not is_up
         interface.is_marked_up = is_up
+        if is_new:
+            interface.is_withdrawn = not is_up and interface.is_linked
         self.changes += 1
         return is_new
 
@@ -236,6 +240,13 @@ class AddressTable:
     def can_carry(self, entry: Entry) -> bool:
         """True if an interface for the address is up, and the address was not deleted."""
         return not entry.is_leaving and any(self.interfaces[name].is_up for name in entry.interfaces)
+
+    def may_keep(self, entry: Entry) -> bool:
+        """False if an administrator has taken this node's address, or its interface, out of service."""
+        if self.can_carry(entry):
+            return True
+        is_wanted = not entry.is_leaving and entry.interface in entry.interfaces
+        return is_wanted and not self.interfaces[entry.interface].is_withdrawn
 
     # -- interfaces -----------------------------------------------------------------------------------
 
@@ -272,6 +283,8 @@ class AddressTable:
                 found[interface.name] = (
                     f"interface {interface.name} was marked down by an event script or an administrator"
                 )
+        if self.here and not any(self.interfaces[each.interface].is_linked for each in self.here.values()):
+            found["of each address"] = "none of its public addresses has a link"
         return found
 
     # -- replies to controls -----------------------------------------------------------------------------

@@ -157,6 +157,15 @@ CAUSES = {
         "ERROR: no node is healthy, so the public addresses stay where they are: 50.samba failed",
         "repair what the nodes share",
     ),
+    "the public switch is off": (
+        sight(
+            reasons=tuple(
+                said(pnn, "none of its public addresses has a link", kind=TROUBLE) for pnn in (0, 1)
+            )
+        ),
+        "ERROR: no public address has a link; they stay where they are",
+        "look at the switch",
+    ),
     "a link flaps": (
         sight(reasons=(said(2, "its link broke 12 times", kind=TROUBLE),)),
         "WARNING: node 2: its link broke 12 times",

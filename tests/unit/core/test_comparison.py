@@ -13,7 +13,7 @@ from ctdbpy.core.inputs import EventEnded
 from ctdbpy.core.membership import profiles
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import AddrInfo, SockAddr
+from ctdbpy.wire.structures import AddrInfo, Iface, SockAddr
 from ctdbpy.wire.tunables import Tunables
 from tests.unit.core.addressed import Addressed
 from tests.unit.core.fakes import Harness, of_kind
@@ -214,8 +214,19 @@ def test_addresses_stay_if_all_nodes_lose_their_public_links() -> None:
         cluster._queue += [(pnn, each.host.seen()) for pnn, each in enumerate(cluster.nodes)]
         cluster.give_all(0, [])
         cluster.advance(20)
+        said = [each.text for each in cluster.nodes[0].node.state.history.troubles]
+        assert ("none of its public addresses has a link" in said) is not is_up
     assert removed(cluster) == []
     assert not any(each.node.state.own.flags for each in cluster.nodes)
+
+
+def test_interfaces_that_are_marked_down_although_they_have_a_link_lose_their_addresses() -> None:
+    cluster = settled()
+    for pnn in ALL:
+        for name in ("eth0", "eth1"):
+            assert cluster.ask(pnn, Control.SET_IFACE_LINK_STATE, Iface(name, 0).pack())[0] == 0
+    cluster.advance(2)
+    assert cluster.holders() == {}
 
 
 def test_nodes_that_cannot_be_asked_are_judged_by_their_flags(monkeypatch: pytest.MonkeyPatch) -> None:
