@@ -140,9 +140,8 @@ def awaited(rule: Rule, present: Mapping[int, Holding]) -> list[int]:
         if (each.roster.cluster == last.cluster if each.roster else each.standing is Standing.UNKNOWN)
     }
     is_majority = bool(rule.votes) and rule.is_met_by(knowing)
-    if any(each.standing is Standing.RUNNING for each in knowing.values()) and (
-        is_majority or not rule.votes
-    ):
+    running = {pnn for pnn, each in knowing.items() if each.standing is Standing.RUNNING}
+    if (is_majority and running & last.members) or (running and not rule.votes):
         # This is a failover.
         return []
     members = last.members & rule.voters

@@ -27,6 +27,7 @@ CASES = {
     "the same with a node that was cut off": (THREE, {0: "lacking", 1: "running 7 1 0-2"}, [2]),
     "a majority by a foreign machine": (THREE, {0: "stored 9 1 0", 1: "stored 7 1 0-2"}, [2]),
     "a majority with a damaged file": (THREE, {0: "lacking 7 1 0-2", 1: "stored 7 1 0-2"}, []),
+    "the same, and the other was left out": (THREE, {0: "lacking 7 2 0,2", 1: "running 7 1 0-2"}, [2]),
     "a majority with an earlier release": (THREE, {0: "", 1: "stored 7 1 0-2"}, []),
     "a majority of witnesses": (THREE, {0: "stored 7 2 2", 1: "stored 7 1 0-2"}, [2]),
     "the last member is from a snapshot": (THREE, {0: "stored 7 2 1-2", 1: "stored 7 1 0-2"}, [2]),
