@@ -78,6 +78,16 @@ def test_the_survivor_of_two_nodes_keeps_its_addresses(fault):
     assert scene.drops() == {}
 
 
+def test_the_survivor_leads_although_it_has_found_the_lock_free_before_it_missed_the_leader():
+    scene = Scene(2)
+    scene.leader.power_off()
+    scene.cluster.lock.lose()
+    scene.follower.node.components.cluster_lock.begin_check(is_patrol=True)
+    scene.follower.later(0.0, scene.follower.work)
+    scene.run(5)
+    assert len(scene.follower.host.answers) == 4
+
+
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_a_node_that_was_left_out_drops_its_addresses_before_it_serves(nodes):
     scene = Scene(nodes)

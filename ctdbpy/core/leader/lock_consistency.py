@@ -163,11 +163,11 @@ class LockConsistency:
     def _may_be_dead(self, leader: int) -> bool:
         """True until the leader has sent a packet after its lock was found free.
 
-        With PauseTolerance, the file system may release the lock of a dead leader before this node gives that
-        leader up. This node then has the right lock, and must be able to lead.
+        The file system may release the lock of a dead leader before this node gives that leader up. This node
+        then has the right lock, and must be able to lead.
         """
         state = self._state
-        if not (state.tunables.pause_tolerance and self._is_proven and self._verdict is Verdict.TRUSTED):
+        if not (self._is_proven and self._verdict is Verdict.TRUSTED):
             return False
         packets = state.records.packets_from(leader)
         if self._packets_when_free is None:
