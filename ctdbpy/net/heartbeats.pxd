@@ -186,6 +186,7 @@ cdef class Heartbeats:
     cdef void owe(self, Peer *peer, cbool by_link) noexcept nogil
     cdef void see(self, uint32_t pnn, uint8_t sight, uint8_t reason, int64_t now_us) noexcept nogil
     cdef void take_echo(self, Peer *peer, const char *data) noexcept nogil
+    cdef cbool has_peers(self) noexcept nogil
     cdef void settle(self, int64_t now_us) noexcept nogil
     cdef int64_t lease(self, const Peer *peer, int64_t now_us) noexcept nogil
     cdef void tell_signed(self, uint32_t pnn) noexcept nogil

@@ -327,7 +327,7 @@ cdef class Heartbeats:
             self.owes = True
 
     cdef cbool c_may_feed(self, int64_t now_us) noexcept nogil:
-        if self.still or self.hold_us == 0 or now_us < self.hold_us:
+        if self.still or self.serve_us == 0 or now_us < self.hold_us:
             self.owes = not self.still
             return True
         return not self.owes
@@ -827,6 +827,13 @@ cdef class Heartbeats:
             return now_us + self.interval_us * (self.limit - 1)
         return peer.lease_us
 
+    cdef cbool has_peers(self) noexcept nogil:
+        cdef uint32_t i
+        for i in range(self.highest):
+            if self.peers[i].used:
+                return True
+        return False
+
     cdef void settle(self, int64_t now_us) noexcept nogil:
         """Compute until when this node may serve. Tell the daemon when the lease ends, and when one begins.
 
@@ -839,6 +846,9 @@ cdef class Heartbeats:
         cdef cbool holds
         if self.needed == 0 and (self.leader == NOBODY or self.leader == self.pnn):
             until_us = 0
+            if self.stalled and self.has_peers():
+                # The other nodes go on without a stalled daemon, even if it needs no lease from them.
+                hold_us = EXPIRED_US
         elif self.stalled or self.is_gone:
             until_us = EXPIRED_US
         else:

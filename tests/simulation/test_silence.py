@@ -85,7 +85,7 @@ def test_the_survivor_leads_although_it_has_found_the_lock_free_before_it_missed
     scene.follower.node.components.cluster_lock.begin_check(is_patrol=True)
     scene.follower.later(0.0, scene.follower.work)
     scene.run(5)
-    assert len(scene.follower.host.answers) == 4
+    assert scene.follower.node.state.is_leader and not scene.follower.node.state.is_recovering
 
 
 @pytest.mark.parametrize("nodes", [2, 3])
@@ -149,6 +149,14 @@ def test_a_checker_notices_if_a_restarted_node_is_believed(monkeypatch):
     monkeypatch.setattr(Continuity, "_last_generation", lambda _self, seen: max(seen.values()))
     with pytest.raises(Violation, match="NoStaleSessions"):
         go_on_and_forget(Scene(3))
+
+
+def test_a_leader_that_needs_no_lease_is_silent_while_its_daemon_is_stalled():
+    scene = Scene(2)
+    scene.leader.stall(10)
+    scene.run(2.5)
+    # Its helper gives the lock up now.
+    assert scene.leader.host.carried and not scene.leader.host.answers
 
 
 def test_a_node_does_not_stay_silent_for_ever():
