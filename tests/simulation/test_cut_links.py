@@ -6,6 +6,8 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.fencing.third_nodes import ThirdNodes
+from ctdbpy.core.leader.leader_loop import NOTICE_S
+from ctdbpy.sim.cluster import Cluster
 from ctdbpy.sim.scenarios import Played, play
 from ctdbpy.wire.fences import LeftOut
 
@@ -44,3 +46,19 @@ def test_a_checker_notices_if_a_node_is_spared_because_it_is_heard(monkeypatch: 
     monkeypatch.setattr(ThirdNodes, "leave_out", lambda _self, _pnn: LeftOut.GIVEN_UP)
     (complaint,) = cut("devices", "leader", "at 5.3 pause it 5").complaints
     assert "is paused and was not fenced" in complaint
+
+
+def test_a_leader_that_is_paused_just_before_it_fences_steps_down_instead() -> None:
+    cluster = Cluster(1, nodes=2, clients=0, fencing=True)
+    cluster.boot()
+    leader = cluster.nodes[cluster.nodes[0].node.state.leader]
+    fenced = []
+    cluster.switch.on_begin = lambda node, _target: fenced.append(node.node.state.leadership.term)
+    term = leader.node.state.leadership.term
+    cluster.nodes[leader.pnn - 1].power_off()
+    while leader.node.state.linked:
+        cluster.world.run(0.001)
+    cluster.world.run(NOTICE_S / 2)
+    leader.pause(3)
+    cluster.world.run(5)
+    assert fenced and term not in fenced

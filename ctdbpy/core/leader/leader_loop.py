@@ -245,9 +245,11 @@ class LeaderLoop:
 
     async def _fence(self, lost: tuple[int, ...]) -> None:
         await self._fencing.let_give_up(lost)
-        if self._state.policy.lock_decides:
+        state, began_s = self._state, float("-inf")
+        while state.policy.lock_decides and state.now_s - began_s >= state.silence_s:
             # This leader has no lease that ends while its host is paused. If it learns of a pause meanwhile,
-            # it steps down, which cancels this procedure.
+            # it steps down, which cancels this procedure. A pause during this wait needs another one.
+            began_s = state.now_s
             await self._runner.sleep(NOTICE_S)
         if lost := self._fencing.lost(lost):
             await self._fencing.fence(lost)
