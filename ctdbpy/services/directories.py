@@ -26,7 +26,7 @@ _END_LIMIT_S: Final = 0.5
 _PAUSE_S: Final = 0.05
 
 
-def check(what: str, directories: Sequence[str], *, timeout_s: float, state: Path) -> None:
+def check(what: str, directories: Sequence[str], *, timeout_s: float | None, state: Path) -> None:
     """Check each directory. Raises ServiceError about the first that is missing or does not answer.
 
     what: what they are, for the error text ("the iSCSI directory"). state: as for `look`.

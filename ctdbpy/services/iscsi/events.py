@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.errors import ConfigError, ServiceError
-from ctdbpy.services import addresses, directories
+from ctdbpy.services import addresses, checks, directories
 from ctdbpy.services.event import Event
 from ctdbpy.services.iscsi import health, orders
 from ctdbpy.services.iscsi.stgt import PORT
@@ -139,7 +139,8 @@ def _monitor(event: Event) -> None:
         return  # Nothing is served before `startup` or the next `ipreallocated`.
     served = _noted(noted)
     files = _files(served)
-    _check_directories(event, directory, files)
+    with checks.waiting(event, lambda: f"the iSCSI directory '{directories.pending(directory)}'"):
+        _check_directories(directory, files, timeout_s=None)
     for file in files:
         if not os.path.isfile(file):
             raise ServiceError(
@@ -232,7 +233,7 @@ def _load(event: Event) -> Declaration | None:
     path = Path(given) if given else event.base / ISCSI_FILE
     if given:
         # The file may be on the cluster file system, which may hang.
-        _check_directories(event, _directory(event), [given])
+        _check_directories(_directory(event), [given], timeout_s=_limit_s(event))
     declaration = load(path)
     if declaration is None and given:
         raise event.misuse("CTDB_ISCSI_TARGETS", "there is no such file")
@@ -261,7 +262,7 @@ def _declare(event: Event, declaration: Declaration) -> None:
     if orders.noted(directory) == text:
         return
     orders.declare(directory, text)
-    _check_directories(event, directory, _files(declaration))
+    _check_directories(directory, _files(declaration), timeout_s=_limit_s(event))
     for lun in (lun for target in declaration.targets for lun in target.luns):
         try:
             status = os.stat(lun.file)
@@ -284,11 +285,11 @@ def _files(declaration: Declaration) -> list[str]:
     return [lun.file for target in declaration.targets for lun in target.luns]
 
 
-def _check_directories(event: Event, directory: Path, files: list[str]) -> None:
+def _check_directories(directory: Path, files: list[str], *, timeout_s: float | None) -> None:
     """Check that the directories of these files answer in time. Raises ServiceError."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     parents = sorted({os.path.dirname(file) for file in files})
-    directories.check("the iSCSI directory", parents, timeout_s=_limit_s(event), state=directory)
+    directories.check("the iSCSI directory", parents, timeout_s=timeout_s, state=directory)
 
 
 def _limit_s(event: Event) -> float:

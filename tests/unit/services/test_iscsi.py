@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import signal
 import socket
 import struct
@@ -17,6 +18,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
@@ -26,6 +28,7 @@ from ctdbpy.config.iscsi_targets import parse
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.children import Children
 from ctdbpy.lab import waiting
+from ctdbpy.services import checks
 from ctdbpy.services.iscsi import events, health, launch, orders, stgt
 from ctdbpy.services.iscsi.posts import Post
 from ctdbpy.wire import packets
@@ -223,6 +226,18 @@ def test_monitor_ends_a_paused_keeper_and_its_tgtds(iscsi: Iscsi) -> None:
     done = iscsi.run("monitor")
     assert "the keeper of iSCSI had ended, and was started again" in done.said
     assert iscsi.keeper not in (0, keeper)
+
+
+def test_monitor_waits_for_a_directory_that_stalls(iscsi: Iscsi) -> None:
+    iscsi.start()
+    lock = iscsi.state / "directory-check"
+    with ThreadPoolExecutor() as pool:
+        # A child that hangs in the file system keeps this lock.
+        with checks.locked(lock):
+            done = pool.submit(iscsi.run, "monitor", CTDB_ISCSI_TIMEOUT="1")
+            waiter = re.compile(rf"-> FLOCK .*:{lock.stat().st_ino} ")
+            wait_until("it waits", lambda: waiter.search(Path("/proc/locks").read_text()))
+        assert "cannot reach the iSCSI directory" not in done.result().said
 
 
 def test_when_the_daemon_ends_the_keeper_and_all_tgtds_end(iscsi: Iscsi) -> None:
