@@ -18,7 +18,7 @@ from ctdbpy.sim.everyday import Everyday
 from ctdbpy.sim.lost_disks import HISTORY_FAULTS, LostDisks
 from ctdbpy.sim.node import NEWER, VERSION, SimNode
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.constants import NodeFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader
 
@@ -181,7 +181,13 @@ class Faults:
                 continue
             if not node.workers.is_well:
                 node.workers.mend()
-            if node.node.state.own.flags & NodeFlag.STOPPED and not node.is_held:
+            state = node.node.state
+            # A node that shuts down has stopped itself.
+            if (
+                state.own.flags & NodeFlag.STOPPED
+                and not node.is_held
+                and state.runstate is not RunState.SHUTDOWN
+            ):
                 self.set_stopped(node, False)
         if any(node.version != VERSION for node in self._cluster.history.present) and self._others_run():
             # The upgraded node was spared, because it was the last one that ran.
