@@ -164,10 +164,10 @@ class LockConsistency:
         """True until the leader has sent a packet after its lock was found free.
 
         The file system may release the lock of a dead leader before this node gives that leader up. This node
-        then has the right lock, and must be able to lead.
+        then has the right lock, and must be able to lead. A remote node never leads.
         """
         state = self._state
-        if not (self._is_proven and self._verdict is Verdict.TRUSTED):
+        if state.own.is_remote or not (self._is_proven and self._verdict is Verdict.TRUSTED):
             return False
         packets = state.records.packets_from(leader)
         if self._packets_when_free is None:
