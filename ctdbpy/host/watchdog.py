@@ -15,7 +15,6 @@ import os
 import stat
 import struct
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -31,7 +30,7 @@ _SET_PRETIMEOUT: Final = 0xC0045708
 _GET_PRETIMEOUT: Final = _READS | 0x45709
 #: /dev/watchdog. It stands for the first watchdog, or for IPMI's, which has no number of its own.
 _DEFAULT_DEVICE: Final = os.makedev(10, 130)
-_SYSFS: Final = Path("/sys")
+_SYSFS: Final = "/sys"
 _NUMBER: Final = struct.Struct("i")
 _DISARM: Final = b"V"
 
@@ -128,7 +127,7 @@ def _has_no_way_out(device: int) -> bool:
     if device == _DEFAULT_DEVICE:
         names = ["class/watchdog/watchdog0", "module/ipmi_watchdog/parameters"]
     for name in names:
-        with suppress(OSError):
-            if (_SYSFS / name / "nowayout").read_text().strip() in ("1", "Y"):
+        with suppress(OSError), open(f"{_SYSFS}/{name}/nowayout", encoding="ascii") as file:
+            if file.read().strip() in ("1", "Y"):
                 return True
     return False
