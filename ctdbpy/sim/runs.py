@@ -22,7 +22,6 @@ ODD_LOCKS: Final = 0.2
 MIXED_SIZES: Final = ((2, 35), (3, 55), (4, 6), (5, 4))
 MIXED: Final = (
     ("resizing", 0.35),
-    ("addresses", 0.3),
     ("watchdogs", 0.08),
     ("disks", 0.08),
     ("remote", 0.06),
@@ -138,7 +137,7 @@ def wanted_runs(
 
 
 def mixed(seed: int, faults: int = FAULTS) -> Wanted:
-    """A run with everyday troubles, in which the seed decides all options."""
+    """A run with everyday troubles and public addresses, in which the seed decides all options."""
     random = Random(f"mixed {seed}")
     numbers, weights = zip(*MIXED_SIZES, strict=True)
     (nodes,) = random.choices(numbers, weights)
@@ -147,7 +146,7 @@ def mixed(seed: int, faults: int = FAULTS) -> Wanted:
         seed,
         nodes,
         faults,
-        addresses=nodes if has["addresses"] else 0,
+        addresses=random.choice((nodes, nodes, 2 * nodes)),
         fencing=has_fencing(seed),
         resizing=has["resizing"],
         odd_locks=has_odd_locks(seed) and not has["resizing"],
