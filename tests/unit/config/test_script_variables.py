@@ -49,7 +49,9 @@ def test_numbers_have_the_same_bounds_as_in_the_services() -> None:
                         bounds = {str(each.arg): ast.literal_eval(each.value) for each in keywords}
                         assert VARIABLES[name].words == number(**bounds).words
                         found += 1
-                case ast.Call(ast.Attribute(attr="flag"), [ast.Constant(str(name)), *_]):
+                case ast.Call(ast.Attribute(attr="flag"), [ast.Constant(str(name)), *_]) | ast.Call(
+                    ast.Name("Sharing"), [*_, ast.Constant(str(name))]
+                ):
                     assert VARIABLES[name].words == "'yes' or 'no'"
                     found += 1
     assert found > 10

@@ -64,10 +64,10 @@ class Addressed(Cluster):
                 self._queue.append((pnn, harness.host.seen()))
 
     def holders(self) -> dict[str, list[int]]:
-        """By address: nodes that have it on an interface."""
+        """By address: nodes that answer for it."""
         found: dict[str, list[int]] = {}
         for pnn, harness in enumerate(self.nodes):
-            if pnn not in self.dead:
+            if pnn not in self.dead and not harness.host.is_silent:
                 for address in harness.host.carried:
                     found.setdefault(address, []).append(pnn)
         return found

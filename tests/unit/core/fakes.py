@@ -26,6 +26,7 @@ from ctdbpy.core.effects import (
     RemoveAddress,
     RenewLink,
     ReplyToClient,
+    ResumeAddresses,
     RunEvent,
     SendMessage,
     SilenceAddresses,
@@ -387,8 +388,13 @@ class Harness:
                     return [EventEnded(event_id, *self.verdicts.get(name, (0, "")))]
             case PutAddress() | RemoveAddress():
                 return self.host.take(effect)
-            case HoldAnswers(deed_id) | PartFromClients(deed_id) | SilenceAddresses(deed_id):
+            case HoldAnswers(deed_id) | PartFromClients(deed_id):
                 return [AddressDone(deed_id)]
+            case SilenceAddresses(deed_id):
+                self.host.is_silent = True
+                return [AddressDone(deed_id)]
+            case ResumeAddresses():
+                self.host.is_silent = False
             case ReadPublicAddresses(read_id):
                 return [replace(self.addresses_file, read_id=read_id)]
             case ReadHomeNodes(read_id):

@@ -13,6 +13,8 @@ class FakeHost:
     def __init__(self) -> None:
         self.links = {"eth0": True, "eth1": True}
         self.carried: dict[str, tuple[int, str]] = {}
+        #: The host answers for none of its addresses.
+        self.is_silent = False
         self.refusing: set[str] = set()
         #: Addresses that cannot be removed.
         self.stuck: set[str] = set()

@@ -115,7 +115,7 @@ def test_if_only_the_leader_cannot_reach_a_node_no_address_is_on_two_nodes(enabl
     assert cluster.counts() == [4, 4, 4]
 
 
-def test_a_node_outside_the_map_drops_its_addresses_with_the_leaders_lease() -> None:
+def test_a_node_outside_the_map_silences_its_addresses_with_the_leaders_lease() -> None:
     cluster = Addressed()
     leader = cluster.leader
     node = (leader + 1) % 3
@@ -123,7 +123,7 @@ def test_a_node_outside_the_map_drops_its_addresses_with_the_leaders_lease() -> 
     cluster.advance(3)
     assert cluster.counts()[node] == 4
     cluster.cut(leader, node)
-    assert cluster.counts()[node] == 0
+    assert cluster.nodes[node].host.is_silent
     cluster.advance(5)
     assert sorted(cluster.holders()) == sorted(ADDRESSES)
 

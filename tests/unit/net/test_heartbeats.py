@@ -93,6 +93,9 @@ def test_a_node_may_keep_its_addresses_without_the_leaders_confirmation() -> Non
     # The daemon is stalled: the others continue without this node, under any leader.
     assert node.hold_until_us < net.clock(0)
     net.tell(0, needed=0)
+    assert 0 < node.hold_until_us < net.clock(0)
+    net.progressing[0] = True
+    net.run(S)
     assert node.hold_until_us == 0
 
 
