@@ -255,9 +255,10 @@ class ListKeptCopies:
 
 @immutable
 class ReadNodes:
-    """Read the nodes file; `inputs.NodesRead` with this id answers."""
+    """Read the nodes file; `inputs.NodesRead` with this id answers. is_reload: The node will use the file."""
 
     read_id: int
+    is_reload: bool = True
 
 
 @immutable

@@ -93,10 +93,14 @@ class ConfigurationFiles:
         #: During a trial: the file to put back.
         self._previous: PreviousFile | None = None
 
-    def nodes(self) -> tuple[tuple[inputs.NodeAddress, ...], Quorum]:
-        """Return the nodes that the files list now, and the quorum for that number. Raises ConfigError."""
+    def nodes(self, *, is_reload: bool) -> tuple[tuple[inputs.NodeAddress, ...], Quorum]:
+        """Return the nodes that the files list now, and the quorum for that number. Raises ConfigError.
+
+        is_reload: The node will use them, so the next rollback returns to this file.
+        """
         found = self._cluster()
-        self._used = None if found is None else found.cluster
+        if is_reload:
+            self._used = None if found is None else found.cluster
         self._nodes = load_nodes(self._running.paths.nodes) if found is None else found.nodes
         settings = self._running.settings if found is None else found.settings
         quorum = settings.quorum_for(

@@ -237,8 +237,8 @@ class NodeHost:
     ) -> None:
         """Read in a thread: a file may lie on a slow disk, and the nodes may come from a program."""
         match effect:
-            case effects.ReadNodes(read_id):
-                self.spawn(f"read nodes {read_id}", self._read_nodes(read_id))
+            case effects.ReadNodes(read_id, is_reload):
+                self.spawn(f"read nodes {read_id}", self._read_nodes(read_id, is_reload=is_reload))
             case effects.ReadPublicAddresses(read_id):
                 self.spawn(f"read public addresses {read_id}", self._read_public_addresses(read_id))
             case effects.ReadHomeNodes(read_id):
@@ -277,9 +277,9 @@ class NodeHost:
         status = None if isinstance(last, int) else event_status(last, output_max=OUTPUT_TOLD_MAX).pack()
         self.step(inputs.ScriptsSeen(look_id, status))
 
-    async def _read_nodes(self, read_id: int) -> None:
+    async def _read_nodes(self, read_id: int, *, is_reload: bool) -> None:
         try:
-            nodes, quorum = await asyncio.to_thread(self.files.nodes)
+            nodes, quorum = await asyncio.to_thread(self.files.nodes, is_reload=is_reload)
             fences = await asyncio.to_thread(self.files.fences)
             self.fences.use(fences)
             answer = inputs.NodesRead(read_id, nodes, quorum=quorum, fences=bool(fences))

@@ -80,7 +80,7 @@ async def _reload(components: Components, _request: Request, _value: None) -> Re
 
 
 async def _nodes_file(components: Components, _request: Request, _value: None) -> Reply:
-    read = await components.links.read_file()
+    read = await components.links.read_file(is_reload=False)
     if read.error:
         return refuse(f"cannot read the nodes file: {read.error}")
     nodes = (

@@ -266,10 +266,10 @@ class Links:
         state = self._state
         state.emit(SendKeepalive(pnn, int(state.now_s - state.started_s)))
 
-    def read_file(self) -> Promise[NodesRead]:
+    def read_file(self, *, is_reload: bool = True) -> Promise[NodesRead]:
         """Ask for the nodes file to be read; the promise gives what is in it."""
         read_id, promise = self._reads.new()
-        self._state.emit(ReadNodes(read_id))
+        self._state.emit(ReadNodes(read_id, is_reload))
         return promise
 
     def file_read(self, read: NodesRead) -> None:

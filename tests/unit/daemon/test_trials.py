@@ -60,3 +60,17 @@ def test_a_start_rolls_back_only_the_file_on_trial_of_a_daemon_that_has_ended(tm
         path.write_text(now)
         assert bool(restore_at_start(path)) is (left != now)
         assert (path.read_text() if path.exists() else None, copy.exists()) == (left, False)
+
+
+def test_an_edit_that_a_dry_run_has_read_is_still_rolled_back(make: Cluster) -> None:
+    (daemon,) = make()
+    before = give_cluster_file(daemon, addresses_of(daemon))
+    daemon.start()
+    path, after = daemon.base / "cluster.yaml", f"{before}tunables: {{MonitorInterval: 44}}\n"
+    path.write_text(after)
+    with daemon.connect() as connection:
+        connection.ask(Control.GET_NODES_FILE)
+        connection.ask(Control.TRY_CONFIGURATION, TrialRequest(TrialStep.BEGIN, 1, 600))
+        assert not configure(daemon, ConfigurationAction.STORE, after).problems
+        connection.ask(Control.TRY_CONFIGURATION, TrialRequest(TrialStep.ROLL_BACK, 1, 0))
+    assert path.read_text() == before
