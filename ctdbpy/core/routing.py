@@ -17,12 +17,12 @@ from ctdbpy.core.procedures import Promise
 from ctdbpy.core.requests import OK, Asker, ClientAsker, NodeAsker, OwnAsker, Reply, Request, refuse
 from ctdbpy.core.state import Client, State
 from ctdbpy.values import immutable
-from ctdbpy.wire.constants import BROADCASTS, CURRENT_NODE, ControlFlag
+from ctdbpy.wire.constants import BROADCASTS, CONTROL_TIMED_OUT, CURRENT_NODE, ControlFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReplyControl, ReqControl
 
 NOT_CONNECTED: Final = "ctdb_control to disconnected node"
-TIMED_OUT: Final = "ctdb_control timed out"
+TIMED_OUT: Final = CONTROL_TIMED_OUT
 DISCONNECTED: Final = "node is disconnected"
 
 # A plain number, because testing an IntFlag takes ten times as long.

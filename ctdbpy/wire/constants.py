@@ -22,6 +22,8 @@ PACKET_ALIGNMENT: Final = 8
 
 #: The generation of a node that has not been through a recovery yet.
 INVALID_GENERATION: Final = 1
+#: A daemon's error for a control that another node has not answered within ControlTimeout.
+CONTROL_TIMED_OUT: Final = "ctdb_control timed out"
 
 CURRENT_NODE: Final = 0xF0000001
 BROADCAST_ALL: Final = 0xF0000002

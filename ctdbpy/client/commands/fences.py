@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
 from math import ceil
+from time import monotonic
 from typing import Final
 
 from ctdbpy.client.commands.answers import Answer, moment
@@ -16,7 +17,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.constants import UNKNOWN_PNN
+from ctdbpy.wire.constants import CONTROL_TIMED_OUT, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
 from ctdbpy.wire.packets import ReplyControl
@@ -93,7 +94,7 @@ def test(cluster: Cluster, *, node: int) -> FenceReport:
     asked = [each for each in connected(cluster.nodes()) if each != node]
     if not asked:
         raise ClientError(f"cannot test the fence devices of node {node}: no other node is connected")
-    replies = connection.controls(Control.CHECK_FENCE, node, nodes=asked, timeout_s=TEST_LIMIT_S)
+    replies = _check(connection, node, asked)
     if late := sorted(set(asked) - set(replies)):
         raise ClientError(f"cannot test from node {late[0]}: it has not answered in {TEST_LIMIT_S:g} s")
     watchdogs = tuple(each for each in _watchdogs(connection) if each.node == node)
@@ -117,6 +118,20 @@ def history(cluster: Cluster) -> FenceHistory:
     return FenceHistory(
         tuple(FenceEvent(moment(each.wall_us), each.source, each.pnn, each.text) for each in events)
     )
+
+
+def _check(connection: Connection, node: int, askers: Sequence[int]) -> dict[int, ReplyControl]:
+    """The replies of the askers that finish their check of the node's devices in time.
+
+    An agent may take longer than ControlTimeout. A node that is asked again goes on with its running check.
+    """
+    replies: dict[int, ReplyControl] = {}
+    until_s = monotonic() + TEST_LIMIT_S
+    while askers and (left_s := until_s - monotonic()) > 0:
+        found = connection.controls(Control.CHECK_FENCE, node, nodes=askers, timeout_s=left_s)
+        askers = [pnn for pnn, reply in found.items() if reply.error == CONTROL_TIMED_OUT]
+        replies |= {pnn: reply for pnn, reply in found.items() if pnn not in askers}
+    return replies
 
 
 def _watchdogs(connection: Connection) -> Iterator[NodeWatchdog]:

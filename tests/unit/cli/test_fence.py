@@ -5,9 +5,12 @@ from __future__ import annotations
 
 from dataclasses import asdict
 from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 from ctdbpy.cli.fence import _status_text
+from ctdbpy.client.commands import fences
 from ctdbpy.client.commands.fences import _devices
+from ctdbpy.core.routing import TIMED_OUT
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
 
@@ -37,3 +40,14 @@ def test_a_device_that_is_too_slow_for_its_timeout_gets_a_warning() -> None:
 def test_the_answer_of_an_older_release_has_no_time() -> None:
     assert ": on [asked by node 0, " in shown(OLD)
     assert "took" not in shown(OLD)
+
+
+def test_an_agent_that_outlasts_the_control_timeout_is_not_left_out() -> None:
+    nodes, cluster = [SimpleNamespace(pnn=pnn, flags=0) for pnn in (1, 2)], Mock()
+    cluster.nodes.return_value = nodes
+    cluster.connection.controls.side_effect = [
+        {1: SimpleNamespace(status=-1, error=TIMED_OUT)},
+        {1: SimpleNamespace(status=0, error="", data=took(70_000))},
+    ]
+    with patch.multiple(fences, nodes_of=lambda _connection: nodes, _watchdogs=lambda _connection: ()):
+        assert [each.seconds for each in fences.test(cluster, node=2).devices] == [70]
