@@ -22,6 +22,7 @@ from ctdbpy.config.settings import Settings
 from ctdbpy.config.table import SETTINGS as SPECS
 from ctdbpy.config.tunables_file import read_tunable
 from ctdbpy.config.values import Context, Invalid, Value
+from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
 
 _SPECS: Final = {(spec.section, spec.option): spec for spec in SPECS}
@@ -113,11 +114,14 @@ def unread_warnings(paths: Paths) -> Iterator[str]:
     """Warnings about old files without an effect, if ctdb.conf is empty. Raises ConfigError."""
     if _is_used(paths.conf):
         return
-    for path, _text in old_files(paths):
-        yield (
-            f"'{path}' is from before Samba 4.9 and is ignored, as in newer ctdbd; "
-            "'ctdbctl config import' takes over its values"
-        )
+    try:
+        for path, _text in old_files(paths):
+            yield (
+                f"'{path}' is from before Samba 4.9 and is ignored, as in newer ctdbd; "
+                "'ctdbctl config import' takes over its values"
+            )
+    except ConfigError as error:
+        yield f"{error}; the daemon does not need this file"
 
 
 def _differs(named: str, usual: Path) -> bool:

@@ -115,3 +115,9 @@ def test_an_agent_that_needs_unfencing_is_a_mistake(paths: Paths, agent: str) ->
 def test_one_nodename_for_two_nodes_is_a_mistake(paths: Paths) -> None:
     device = "{agent: fence_kdump, options: {nodename: 192.0.2.1}}"
     assert "has the same fence device" in fenced(paths, device, device)[0]
+
+
+def test_a_dangling_link_in_place_of_an_ignored_file_is_a_warning(paths: Paths, tmp_path: Path) -> None:
+    (tmp_path / "nodes").write_text("127.0.0.1\n")
+    (tmp_path / "ctdbd.conf").symlink_to(tmp_path / "gone")
+    assert any("ctdbd.conf': it is a link to" in text for text in load(paths).warnings)
