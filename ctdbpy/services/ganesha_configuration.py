@@ -23,7 +23,8 @@ from ctdbpy.services.shares import Share
 
 #: WORD for the clients of other nodes. It is not an address, so NFS-Ganesha releases no NFSv3 locks for it.
 WORD: Final = "ctdb"
-_INCLUDES_MAX: Final = 100
+#: A `%dir` often has a file for each export, and a server can have 65535 exports.
+_INCLUDES_MAX: Final = 100_000
 _NAME_BYTES_MAX: Final = 4096
 _INCLUDE: Final = re.compile(r"^[ \t]*%(include|dir)[ \t]+\"?([^\s\";]+)\"?[ \t;]*$", re.MULTILINE)
 _QUOTED: Final = r""""(?:\\.|[^"\\])*"|'[^']*'"""
@@ -154,7 +155,8 @@ class GaneshaConfiguration:
     def _directory(self) -> str:
         return self.value("RecoveryDir", "v4recov")
 
-    def _read(self, path: Path) -> str:
+    def _read(self, path: Path, outer: tuple[str, ...] = ()) -> str:
+        """The file's text with its includes. outer: the real paths of the files that include it."""
         try:
             text = path.read_text(encoding="utf-8", errors="replace")
         except OSError as error:
@@ -163,13 +165,15 @@ class GaneshaConfiguration:
         def included(found: re.Match[str]) -> str:
             named = path.parent / found[2]
             files = [named] if found[1] == "include" else sorted(filter(Path.is_file, named.glob("*")))
-            return "\n".join(map(self._include, files))
+            return "\n".join(self._include(file, (*outer, os.path.realpath(path))) for file in files)
 
         return _INCLUDE.sub(included, _COMMENT.sub(r"\1", text))
 
-    def _include(self, path: Path) -> str:
+    def _include(self, path: Path, outer: tuple[str, ...]) -> str:
         self._includes += 1
-        return self._read(path) if self._includes <= _INCLUDES_MAX and path.exists() else ""
+        if self._includes > _INCLUDES_MAX or not path.exists() or os.path.realpath(path) in outer:
+            return ""
+        return self._read(path, outer)
 
 
 def names_from(clients: Iterable[str], addresses: set[str]) -> list[str]:

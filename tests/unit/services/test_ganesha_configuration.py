@@ -118,3 +118,12 @@ def test_clients_of_a_node_that_stays_away_are_forgotten(tmp_path: Path) -> None
 def test_a_path_in_quotes_is_read_whole(tmp_path: Path, path: str) -> None:
     text = f"# Bob's: Path = /old;\nEXPORT {{ Path = {path}; }} # it's new\nEXPORT {{ Path = /b ; }}"
     assert configuration(tmp_path, text).exports() == [Share("/my files/#1"), Share("/b")]
+
+
+def test_a_directory_with_many_exports_hides_no_later_file(tmp_path: Path) -> None:
+    (tmp_path / "exports").mkdir()
+    for number in range(150):
+        (tmp_path / "exports" / f"{number}.conf").write_text(f"EXPORT {{ Path = /{number}; }}")
+    (tmp_path / "core.conf").write_text("NFS_CORE_PARAM { Protocols = 4; }")
+    found = configuration(tmp_path, "%dir exports\n%include core.conf\n")
+    assert (len(found.exports()), found.versions) == (150, (4,))
