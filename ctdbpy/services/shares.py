@@ -110,17 +110,21 @@ def check(
 ) -> bool:
     """Check the directories, and wait while their file system stalls. Returns False if that is turned off.
 
-    Raises ServiceError for a file system that is broken or read-only. A missing directory is a trouble.
+    Raises ServiceError for a file system that is broken or has become read-only. A missing directory is a
+    trouble. So is one that was never writable here: it may be a snapshot or an image on all nodes, and then
+    no node would ever become healthy and take an address.
     watch, after_s: as for `checks.waiting`.
     """
-    if event.flag(sharing.skip_option, default=False):
+    if _is_skipped(event, sharing):
         return False
     shares, keep = sharing.shares(), _directory(event, sharing)
     with checks.waiting(
         event, lambda: f"{sharing.what} '{directories.pending(keep)}'", watch, after_s=after_s
     ):
         found = directories.look([share.directory for share in shares], _probe, state=keep)
-    faults, missing, places = [], [], {}
+    faults, troubles, places = [], [], {}
+    note = state.lasting(event, f"{sharing.service}.writable")
+    was_writable, writable = set(state.read(note) or ()), set()
     table = mounts.table()
     for share, each in zip(shares, found, strict=True):
         name = f"{sharing.what} '{share.directory}'"
@@ -134,14 +138,19 @@ def check(
         if absence and mount is not None and (mount.kind == "autofs" or (mount.is_own and is_bare)):
             faults.append(f"cannot reach {name}: '{nearest}' is empty; is its file system mounted?")
         elif absence and not share.is_parent:
-            missing.append(f"cannot reach {name}: {absence}")
-        elif is_read_only and share.is_writable:
-            faults.append(f"cannot write to {name}: its file system is read-only")
+            troubles.append(f"cannot reach {name}: {absence}")
+        elif not is_read_only:
+            writable.add(share.directory)
+        elif share.is_writable:
+            reason = f"cannot write to {name}: its file system is read-only"
+            (faults if share.directory in was_writable else troubles).append(reason)
     if faults:
         raise ServiceError(faults[0])
-    if missing:
-        event.troubles.append(missing[0] + (f" (and {len(missing) - 1} more)" if missing[1:] else ""))
+    if troubles:
+        event.troubles.append(troubles[0] + (f" (and {len(troubles) - 1} more)" if troubles[1:] else ""))
     _remember(event, sharing, places)
+    if writable - was_writable:
+        state.write(note, sorted(writable | was_writable.intersection(share.directory for share in shares)))
     return True
 
 
@@ -170,6 +179,20 @@ def watch_mounts(event: Event, sharing: Sharing) -> None:
                 timeout_ms = None if is_stopped(event, sharing.service) else _AGAIN_MS
             if daemon.fileno() in dict(poll.poll(timeout_ms)):
                 return
+
+
+def _is_skipped(event: Event, sharing: Sharing) -> bool:
+    """Whether the checks are turned off. Events note that for the watcher, whose own options may be old."""
+    note = _directory(event, sharing) / "skipped"
+    if event.name == WATCH:
+        return note.exists()
+    is_skipped = event.flag(sharing.skip_option, default=False)
+    with suppress(OSError):  # The node's own disk may be full.
+        if is_skipped:
+            note.touch()
+        else:
+            state.forget(note)
+    return is_skipped
 
 
 # -- directories -------------------------------------------------------------------------------
@@ -206,7 +229,7 @@ def _probe(directory: str) -> tuple[str, str, bool, bool]:
 def _find_unmounted(event: Event, sharing: Sharing) -> tuple[str, bool]:
     """Why a share is not on its file system, or ""; and whether the server has to be stopped for that."""
     lost = dict(_lost_mounts(event, sharing))
-    if not lost or event.flag(sharing.skip_option, default=False):
+    if not lost or _is_skipped(event, sharing):
         return "", False
     try:
         shares = sharing.shares()
