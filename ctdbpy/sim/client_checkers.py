@@ -73,6 +73,6 @@ class NoHealthyClientCutOff(Checker):
         others = [each.pnn for each in self.history.nodes if each.is_up and each is not node]
         # The same run may give this node the addresses that no node has, or only one that is paused or silent.
         answered = (each.host.answers for each in self.history.nodes)
-        unserved = set(self._addresses).difference(node.host.carried, *answered)
+        unserved = {each.address for each in node.public_addresses}.difference(node.host.carried, *answered)
         most = max(len(each.get(node.pnn, ())) for each in recent) + len(unserved)
         return most > 1 and any(len(each.get(pnn, ())) < most for each in recent for pnn in others)
