@@ -466,6 +466,7 @@ def test_adding_a_lun_keeps_sessions_and_reservations(stage: Stage) -> None:
     assert owner.ask("lun 1") == "done"
     assert owner.ask("keys") == "keys 1"
     assert owner.again == other.again == []
-    stage.cluster.tool(host, "event", "run", "30", "legacy", "monitor")
+    # Any event of the daemon cancels this one.
+    stage.lab.wait_for(host, "ctdb event run 30 legacy monitor")
     stage.cluster.tool(host, "disable")
     stage.wait_served(address, but=host)

@@ -231,6 +231,7 @@ def test_a_lossy_wan_link_is_no_fault() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1800)  # The first release may have to be compiled.
 @pytest.mark.parametrize("older", [("n2",), ("n0", "n1")], ids=["bad_node", "good_nodes"])
 @pytest.mark.parametrize("daemon", ["ctdbd", "first_release"])
 def test_other_daemons_get_no_link_over_such_a_path(
