@@ -71,7 +71,7 @@ class NoHealthyClientCutOff(Checker):
         if leader.node.state.tunables.ip_alloc_algorithm == Algorithm.DETERMINISTIC:
             return True
         others = [each.pnn for each in self.history.nodes if each.is_up and each is not node]
-        # The same run may give this node the addresses that no node has, or only one that is paused or silent.
+        # The same run may give this node the addresses that no node answers for.
         answered = (each.host.answers for each in self.history.nodes)
         unserved = {each.address for each in node.public_addresses}.difference(node.host.carried, *answered)
         most = max(len(each.get(node.pnn, ())) for each in recent) + len(unserved)

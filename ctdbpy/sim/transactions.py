@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from ctdbpy.core.records.commits import COMMIT_ENDED_BY_RECOVERY
 from ctdbpy.sim.clients import COUNTER, FROZEN_RETRY_S, Program
 from ctdbpy.sim.lineage import LAST_KEY, Lineage
 from ctdbpy.sim.node import SimNode
@@ -86,7 +87,7 @@ class Transactor(Program):
     ) -> None:
         self._turn = turn
         self._on_commit = on_commit
-        self._value = self._number = 0
+        self._value = self._number = self._seqnum = 0
         self._is_attached = False
         super().__init__(world, node, name, Control.DB_ATTACH_PERSISTENT)
 
@@ -97,7 +98,7 @@ class Transactor(Program):
             self._is_attached = packet.status == 0
             self.is_dead = not self._is_attached
         else:
-            if packet.status == 0:
+            if self._is_committed(packet):
                 self._acknowledge()
             self._turn.end(self)
         self._next()
@@ -121,13 +122,20 @@ class Transactor(Program):
         """Read what is there, and commit one more."""
         header, last = self._read(TXN_KEY)
         seqnum_header, seqnum = self._read(SEQNUM_KEY)
+        self._seqnum = seqnum + 1
         self._value, self._number = last + 1, self._turn.lineage.begin(self._content())
         records = (
             RecData.of(TXN_KEY, header, COUNTER.pack(last + 1)),
-            RecData.of(SEQNUM_KEY, seqnum_header, COUNTER.pack(seqnum + 1)),
+            RecData.of(SEQNUM_KEY, seqnum_header, COUNTER.pack(self._seqnum)),
             RecData.of(LAST_KEY, self._read(LAST_KEY)[0], COUNTER.pack(self._number)),
         )
         self.control(Control.TRANS3_COMMIT, RecBuffer(self.db_id, records).pack(), srvid=self.db_id)
+
+    def _is_committed(self, reply: packets.ReplyControl) -> bool:
+        """After a recovery, Samba goes by the sequence number in its node's copy."""
+        if reply.status == COMMIT_ENDED_BY_RECOVERY:
+            return self._read(SEQNUM_KEY)[1] == self._seqnum
+        return reply.status == 0
 
     def _acknowledge(self) -> None:
         self._turn.lineage.acknowledged.append(self._number)
@@ -186,7 +194,7 @@ class LockingTransactor(Transactor):
             self.is_dead = not self._is_attached
             self.control(Control.DB_ATTACH, Str0.pack(LOCKS))
         else:
-            if packet.status == 0:
+            if self._is_committed(packet):
                 self._acknowledge()
             self._step = self._unlock
             self._unlock()

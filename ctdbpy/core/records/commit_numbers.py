@@ -7,6 +7,8 @@ Source: docs/reference 7.6.
 from __future__ import annotations
 
 import struct
+from collections import deque
+from collections.abc import Iterator
 from typing import Final
 
 from ctdbpy.core.ports import Busy
@@ -16,8 +18,10 @@ from ctdbpy.wire.codecs import U64
 from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader
 
 #: If the record is locked, reading it is tried again at this interval, at most this many times: 5 s together.
-_BUSY_S: Final = 0.02
+BUSY_S: Final = 0.02
 _BUSY_TRIES: Final = 250
+#: Of a larger commit only the last records are compared, because the daemon's loop reads them.
+_COMPARED_MAX: Final = 1000
 _BUFFER_HEAD: Final = struct.Struct("=II")
 _RECORD_HEAD: Final = struct.Struct("=IIII")
 
@@ -30,21 +34,25 @@ def number_in(stored: bytes | None) -> int:
 
 def number_after(buffer: bytes) -> int | None:
     """The number that the database has after this commit. None if the commit does not change it."""
-    if len(buffer) < _BUFFER_HEAD.size:
-        return None
-    _db_id, count = _BUFFER_HEAD.unpack_from(buffer)
-    at = _BUFFER_HEAD.size
-    for _ in range(count):
-        if at + _RECORD_HEAD.size > len(buffer):
-            return None
-        length, _reqid, keylen, datalen = _RECORD_HEAD.unpack_from(buffer, at)
-        key_at = at + _RECORD_HEAD.size
-        if buffer[key_at : key_at + keylen] == SEQNUM_KEY:
-            return number_in(buffer[key_at + keylen : key_at + keylen + datalen])
-        if length < _RECORD_HEAD.size:
-            return None
-        at += length
-    return None
+    return next((number_in(data) for key, data in _records(buffer) if key == SEQNUM_KEY), None)
+
+
+def is_number_taken(state: State, database: Database, buffer: bytes) -> bool:
+    """True if this node's copy has the number of this commit, but from another transaction. Raises Busy."""
+    sent = dict(deque(_records(buffer), maxlen=_COMPARED_MAX))
+    stored = state.records.fetch(database.db_id, SEQNUM_KEY)
+    if not stored or number_in(stored) != number_after(buffer):
+        return False
+    # The header names the client's node. Only that tells two transactions apart that increase one counter.
+    if (
+        SEQNUM_KEY in sent
+        and RecordHeader.unpack(stored).dmaster != RecordHeader.unpack(sent[SEQNUM_KEY]).dmaster
+    ):
+        return True
+    return any(
+        (state.records.fetch(database.db_id, key) or b"")[RecordHeader.SIZE :] != data[RecordHeader.SIZE :]
+        for key, data in sent.items()
+    )
 
 
 async def read_number(state: State, runner: Runner, database: Database) -> int | None:
@@ -55,5 +63,22 @@ async def read_number(state: State, runner: Runner, database: Database) -> int |
         try:
             return number_in(state.records.fetch(database.db_id, SEQNUM_KEY))
         except Busy:
-            await runner.sleep(_BUSY_S)
+            await runner.sleep(BUSY_S)
     return None
+
+
+def _records(buffer: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """The keys of a commit, each with header and value. Ends at a record that is malformed."""
+    if len(buffer) < _BUFFER_HEAD.size:
+        return
+    _db_id, count = _BUFFER_HEAD.unpack_from(buffer)
+    at = _BUFFER_HEAD.size
+    for _ in range(count):
+        if at + _RECORD_HEAD.size > len(buffer):
+            return
+        length, _reqid, keylen, datalen = _RECORD_HEAD.unpack_from(buffer, at)
+        if length < _RECORD_HEAD.size:
+            return
+        data_at = at + _RECORD_HEAD.size + keylen
+        yield buffer[data_at - keylen : data_at], buffer[data_at : data_at + datalen]
+        at += length

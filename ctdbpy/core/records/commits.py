@@ -17,8 +17,9 @@ from typing import Final
 
 from ctdbpy.core.effects import DropClient, JobKind
 from ctdbpy.core.jobs import Jobs, Outcome
+from ctdbpy.core.ports import Busy
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.records.commit_numbers import number_after, read_number
+from ctdbpy.core.records.commit_numbers import BUSY_S, is_number_taken, number_after, read_number
 from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.pushes import Pushes
 from ctdbpy.core.records.remote_commits import RemoteCommits
@@ -40,6 +41,7 @@ _REMOTE_CLIENT: Final = -1
 
 #: Status of the answer to UPDATE_RECORD if libtdb has refused the records.
 UPDATE_REFUSED: Final = 1
+_IN_RECOVERY: Final = "recovery is active"
 _LATE: Final = Outcome(status=-1, error="the worker took longer than ControlTimeout")
 
 
@@ -77,6 +79,8 @@ class Commits:
         if state.own.is_remote and not database.is_volatile:
             return await self._commit_by_leader(client, database, buffer)
         reason = self._cannot(client.client_id, database)
+        if reason == _IN_RECOVERY and number_after(buffer) is not None:
+            return await self._answer_after_recovery(client, database, buffer)
         if reason:
             return refuse(f"cannot commit to {database.name!r}: {reason}")
         failed = await self._store_on_main_site(database, buffer, client.client_id)
@@ -88,17 +92,39 @@ class Commits:
             return OK
         if failed:
             state.want_recovery(f"commit to {database.name!r} failed on {failed}")
-        await self._rebuilt_everywhere(database)
+        return await self._answer_after_recovery(client, database, buffer)
+
+    async def _answer_after_recovery(self, client: Client, database: Database, buffer: bytes) -> Reply:
+        """Answer a commit that has met a recovery, as soon as the answer cannot mislead the client.
+
+        After any error, the client takes its commit for stored if this node's copy has the commit's number.
+        But if the other nodes went on without this one, they may have given that number to another commit.
+        No answer can say so. The client is disconnected instead.
+        """
+        state = self._state
+        while client.client_id in state.clients and database.db_id in state.databases:
+            if not await self._is_rebuilt_everywhere(database):
+                continue
+            try:
+                is_taken = is_number_taken(state, database, buffer)
+            except Busy:
+                await self._runner.sleep(BUSY_S)
+                continue
+            if is_taken and client.client_id in state.clients:
+                reason = (
+                    f"its commit to {database.name!r} has failed, and another one has its sequence number"
+                )
+                state.emit(DropClient(client.client_id, reason))
+            break
         return refuse(ENDED_BY_RECOVERY, COMMIT_ENDED_BY_RECOVERY)
 
-    async def _rebuilt_everywhere(self, database: Database) -> None:
-        """Wait until a recovery has given all nodes the same copy, for ControlTimeout at most.
+    async def _is_rebuilt_everywhere(self, database: Database) -> bool:
+        """Wait until a recovery has given all nodes the same copy. Returns False after ControlTimeout.
 
-        The client then reads in this node's copy whether its commit has succeeded. That this copy is thawed
-        is not enough: the node could die before any other has stored the result of the recovery.
+        That this node's copy is thawed is not enough: the node could die before any other has stored it.
         """
         state, serving = self._state, self._serving
-        until_s = state.now_s + state.tunables.control_timeout
+        until_s = state.now_s + max(state.tunables.control_timeout, 1)
         asked_in: int | None = None
 
         def is_due() -> bool:
@@ -110,7 +136,8 @@ class Commits:
             nothing = RecBuffer(database.db_id, ()).pack()
             answers = [self._routing.call(pnn, Control.UPDATE_RECORD, nothing) for pnn in self._storing()]
             if all([(await answer).is_good for answer in answers]):
-                return
+                return True
+        return not state.is_recovering
 
     async def _store_on_main_site(self, database: Database, buffer: bytes, client_id: int) -> str:
         """Returns what went wrong, or ""."""
@@ -258,7 +285,7 @@ class Commits:
         if self._state.is_recovering and not (
             self._serving.serves(database) and all(map(self._commits_early, self._storing()))
         ):
-            return "recovery is active"
+            return _IN_RECOVERY
         if database.is_volatile:
             return "it is volatile"
         if database.unhealthy:

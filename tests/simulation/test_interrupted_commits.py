@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A client whose node is cut off during a commit never takes another commit for its own."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.transactions import PERSISTENT, Transactor, Turn
+
+
+class Committer(Transactor):
+    """Commits when the test says so, and lists the values that it takes for committed."""
+
+    def __init__(self, cluster, node):
+        self.committed = []
+        turn = Turn(lambda _node: False)
+        turn.lineage = cluster.lineage
+        super().__init__(
+            node.world, node, PERSISTENT, turn, lambda _node, value: self.committed.append(value)
+        )
+        self.is_stopped = True
+
+    def commit(self):
+        self._commit()
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster(1, nodes=3)
+    for node in cluster.nodes:
+        node.boot()
+    cluster.come_to_rest()
+    return cluster
+
+
+@pytest.mark.parametrize("delay_s", [0, 1], ids=["under way", "while suspended"])
+@pytest.mark.parametrize("others", [0, 1, 2])
+def test_a_client_is_disconnected_exactly_if_another_commit_has_its_number(cluster, delay_s, others):
+    run = cluster.world.run
+    cut_off, other = (Committer(cluster, node) for node in cluster.nodes[:2])
+    run(1)
+    other.commit()
+    run(1)
+    cluster.network.split([0])
+    run(delay_s)
+    cut_off.commit()
+    run(2 * cut_off.node.node.state.tunables.control_timeout)
+    for _ in range(others):
+        other.commit()
+        run(1)
+    assert cut_off.asked_s is not None, "only its own node has the commit, so it must not get an answer"
+    cluster.network.mend()
+    cluster.come_to_rest()
+    run(1)
+    assert (cut_off.committed, len(other.committed)) == ([], 1 + others)
+    assert cut_off.lives is (others != 1)
+
+
+def test_a_client_learns_that_the_recovery_has_kept_its_commit(cluster):
+    leader = cluster.nodes[0].node.state.leader
+    own, lost = (node for node in cluster.nodes if node.pnn != leader)
+    client = Committer(cluster, own)
+    cluster.world.run(1)
+    lost.power_off()
+    client.commit()
+    cluster.world.run(3)
+    assert client.lives and client.committed == [1]
