@@ -51,9 +51,11 @@ def _choose_examples(*, is_random: bool) -> None:
         providers._get_local_constants = Constants
 
 
-def pytest_unconfigure() -> None:
+def pytest_unconfigure(config: pytest.Config) -> None:
     """A thread that a failed test has left would keep Python from ending: show it, and end with code 1."""
-    faulthandler.dump_traceback_later(CLEANUP_LIMIT_S, exit=True)
+    # A worker that is done waits for the others, and is then ended by the main process.
+    if not hasattr(config, "workerinput"):
+        faulthandler.dump_traceback_later(CLEANUP_LIMIT_S, exit=True)
 
 
 def _stop(_signum: int, _frame: FrameType | None) -> None:
