@@ -98,6 +98,11 @@ def share(request: pytest.FixtureRequest) -> slice:
     return slice(None, None, 1 if request.config.getoption("--long") else STRIDE)
 
 
+def _every_third(names):
+    """Parameters of which the gate has every third, and --long all."""
+    return [pytest.param(name, marks=pytest.mark.long) if at % 3 else name for at, name in enumerate(names)]
+
+
 def _replay(wanted: runs.Wanted) -> None:
     result = runs.one(wanted)
     assert not result.failure, f"{result.failure}\nreplay: {wanted.command}"
@@ -217,7 +222,9 @@ def test_seeds_that_left_out_the_wrong_node_pass(wanted: runs.Wanted) -> None:
     _replay(wanted)
 
 
-@pytest.mark.parametrize("fault", [name for name, _ in (*FAULTS, *RARE_FAULTS) if name != "revive"])
+@pytest.mark.parametrize(
+    "fault", _every_third(name for name, _ in (*FAULTS, *RARE_FAULTS) if name != "revive")
+)
 def test_each_fault_alone_loses_nothing(fault: str) -> None:
     nodes = 2 if fault.startswith("lock_") else 3
     _replay(runs.Wanted(1, nodes, 8, (fault, "revive")))
@@ -235,7 +242,7 @@ def test_no_cluster_continues_beside_a_paused_host_before_it_is_fenced(fault: st
         _replay(runs.Wanted(seed, 3, 8, (fault, "revive"), fencing=True))
 
 
-@pytest.mark.parametrize("bad", KINDS)
+@pytest.mark.parametrize("bad", _every_third(KINDS))
 def test_one_bad_node_does_not_keep_the_others_from_serving(bad: str, share: slice) -> None:
     for seed, nodes in [(1, 3), (2, 5)][share]:
         _replay(runs.Wanted(seed, nodes, bad=bad))
