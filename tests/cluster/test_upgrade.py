@@ -64,8 +64,9 @@ class Site:
 
     def helpers(self, host: str) -> dict[int, str]:
         """The helpers of a host's daemon: their modules by process id."""
-        parent = str(self.cluster.pid(host))
-        said = self.lab.run(host, ["ps", "-ww", "-o", "pid=,args=", "--ppid", parent], timeout_s=30).stdout
+        parent = self.cluster.pid(host)
+        # The daemon itself is listed, too: ps fails if it finds no process.
+        said = self.lab.shell(host, f"ps -ww -o pid=,args= --pid {parent} --ppid {parent}")
         commands = [line.split() for line in said.splitlines() if " -m ctdbpy." in line]
         modules = {int(words[0]): words[words.index("-m") + 1] for words in commands}
         # Directly after the fork, a child still looks like the daemon.

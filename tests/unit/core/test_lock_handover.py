@@ -37,15 +37,23 @@ def test_a_leader_without_the_lock_resigns_when_its_file_system_is_unmounted():
 def test_a_lock_that_is_free_while_the_leader_takes_it_again_does_not_count_against_the_leader():
     cluster = running(Quorum.MAJORITY)
     before = cluster.holder
+
+    def node_1_finds_it_free():
+        check = of_kind(cluster.nodes[1].effects, TakeLock)[-1]
+        cluster.give(1, LockAnswered(check.attempt, LockOutcome.HELD))
+
     # Node 0 has a wrong lock and finds it free. So the leader gives its own back, and takes it again.
     cluster.others, cluster.hanging = {0: "other"}, {1}
     recover(cluster, 2)
+    # A node's first such result does not count, because the leader might be dead.
+    node_1_finds_it_free()
+    recover(cluster, 2)
+    cluster.advance(1.5)
     assert cluster.holder not in (before, None)
     # The check of node 1 fell between the two. Its result is late, and node 0 has checked again by then.
     cluster.advance(1)
     cluster.hanging.clear()
-    check = of_kind(cluster.nodes[1].effects, TakeLock)[-1]
-    cluster.give(1, LockAnswered(check.attempt, LockOutcome.HELD))
+    node_1_finds_it_free()
     cluster.advance(20)
     assert (left_out(cluster), serving(cluster), cluster.leaders()) == ({0}, {1, 2}, {2})
 
