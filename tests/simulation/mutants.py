@@ -209,9 +209,9 @@ TABLE: tuple[Mutant, ...] = (
         "nobody remembers who serves",
         mistakes.nobody_remembers_who_serves,
         ("FencedFirst",),
-        ("stop_and_pause", "pause_in_recovery", "long_pause", "crash_leader_in_recovery", "revive"),
+        ("stop_and_pause", "revive"),
         fencing=True,
-        first=104,
+        first=73,
     ),
     Mutant(
         "fenced once is fenced for ever",
