@@ -54,7 +54,7 @@ def test_the_passphrase_is_in_no_process_list(tmp_path: Path) -> None:
 
 def test_changed_or_shortened_data_is_refused(tmp_path: Path) -> None:
     whole = sealed_file(tmp_path / "sealed").read_bytes()
-    for data in (whole[:-1000], whole[:5000] + b"x" + whole[5001:], b""):
+    for data in (whole[:-1000], whole[:5000] + bytes([whole[5000] ^ 1]) + whole[5001:], b""):
         (tmp_path / "sealed").write_bytes(data)
         with pytest.raises(ClientError, match="cannot decrypt the secrets"):
             read_with(b"hush hush", tmp_path / "sealed")
