@@ -16,6 +16,7 @@ def wait_until(claim: str, probe: Callable[[], _T], *, timeout_s: float, pause_s
     """Return the first true answer of `probe`. Raises `LabError` with the claim if there is none in time."""
     deadline_s = time.monotonic() + timeout_s
     while True:
+        began_s = time.monotonic()
         answer = probe()
         if answer:
             return answer
@@ -23,4 +24,5 @@ def wait_until(claim: str, probe: Callable[[], _T], *, timeout_s: float, pause_s
             raise LabError(
                 f"cannot wait longer until {claim}: not so within {timeout_s:g} s (last seen: {answer!r})"
             )
-        time.sleep(pause_s)
+        # A probe that starts a program would otherwise take the CPU from what it waits for.
+        time.sleep(max(pause_s, min(time.monotonic() - began_s, 10 * pause_s)))
