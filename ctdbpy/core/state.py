@@ -162,7 +162,7 @@ class Client:
     connections: list[Connection] = field(default_factory=list)
     #: By database: how many persistent updates of the old kind this client has open.
     updates: dict[int, int] = field(default_factory=dict)
-    #: On a remote node: the databases whose transaction lock this client held when the node last checked.
+    #: The databases whose transaction lock this client held when the node last checked.
     transactions: set[int] = field(default_factory=set)
     is_killed: bool = False
 

@@ -5,8 +5,13 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.sim.clients import Program
 from ctdbpy.sim.cluster import Cluster
 from ctdbpy.sim.transactions import PERSISTENT, Transactor, Turn
+from ctdbpy.wire.codecs import U32, U64
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import RecordHeader, db_id_of
+from ctdbpy.wire.sites import LOCKS, transaction_lock_key
 
 
 class Committer(Transactor):
@@ -66,3 +71,47 @@ def test_a_client_learns_that_the_recovery_has_kept_its_commit(cluster):
     client.commit()
     cluster.world.run(3)
     assert client.lives and client.committed == [1]
+
+
+def test_a_client_does_not_take_the_commit_of_a_dead_client_for_its_own(cluster):
+    dead, heir = (Committer(cluster, cluster.nodes[0]) for _ in range(2))
+    cluster.world.run(1)
+    dead.commit()
+    heir.commit()
+    cluster.world.run(0.0005)
+    dead.end()
+    cluster.world.run(3)
+    assert not heir.lives and not heir.committed
+
+
+class LockUser(Program):
+    def __init__(self, node, pid):
+        super().__init__(node.world, node, LOCKS, Control.DB_ATTACH, pid)
+
+    def answered(self, packet):
+        assert packet.status == 0
+
+
+@pytest.mark.parametrize(
+    ("fault", "holder_pnn", "lives"),
+    [("cut off", 0, False), ("stopped", 0, False), ("cut off", 1, True), ("all cut off", 0, True)],
+)
+def test_a_transaction_ends_if_the_other_nodes_went_on_without_its_lock(cluster, fault, holder_pnn, lives):
+    node, run = cluster.nodes[0], cluster.world.run
+    Committer(cluster, node)
+    client, bystander = LockUser(node, 71), LockUser(node, 72)
+    run(1)
+    lock = RecordHeader(1, 0).pack() + U64.pack(71) + U32.pack(0) + U32.pack(holder_pnn)
+    node.records.tdb(client.db_id).store(transaction_lock_key(db_id_of(PERSISTENT)), lock)
+    if fault == "stopped":
+        bystander.control(Control.STOP_NODE, b"")
+        run(5)
+        bystander.control(Control.CONTINUE_NODE, b"")
+    else:
+        for pnn in range(3 if fault == "all cut off" else 1):
+            cluster.network.split([pnn])
+        run(5)
+        cluster.network.mend()
+    run(5)
+    cluster.come_to_rest()
+    assert (client.lives, bystander.lives) == (lives, True)

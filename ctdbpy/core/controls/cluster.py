@@ -10,6 +10,7 @@ from ctdbpy.core.events.events import EventResult
 from ctdbpy.core.leader.generations import is_later
 from ctdbpy.core.membership import members
 from ctdbpy.core.procedures import Promise
+from ctdbpy.core.records.transaction_locks import end_transactions, note_transactions
 from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.core.state import NOBODY
 from ctdbpy.wire.codecs import U32
@@ -117,6 +118,11 @@ async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) 
     recovered = members.named(state, request.pnn, wanted) | members.presumed(state, request.pnn)
     state.membership.begin_map(wanted.generation, recovered, state.main_active())
     state.sites.members = frozenset()
+    was_inactive = any(each.is_invalid for each in state.databases.values())
+    # A remote node has done this at STAND_BY.
+    if not state.own.is_remote and (was_inactive or (state.lease.suspended and state.lease.left_out)):
+        await note_transactions(state, components.jobs)
+        end_transactions(state)
     return OK
 
 

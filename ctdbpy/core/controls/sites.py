@@ -10,8 +10,9 @@ from typing import Final
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
-from ctdbpy.core.effects import DropClient, JobKind
+from ctdbpy.core.effects import JobKind
 from ctdbpy.core.records.commit_numbers import number_in
+from ctdbpy.core.records.transaction_locks import end_transactions, note_transactions
 from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.core.state import Database, State
 from ctdbpy.errors import StoreError
@@ -19,8 +20,8 @@ from ctdbpy.wire.codecs import U32, U64
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import is_free
-from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader, db_id_of
-from ctdbpy.wire.sites import LOCKS, Reclaim, ReclaimStep, RemoteCopies, RemoteCopy, transaction_lock_key
+from ctdbpy.wire.records import SEQNUM_KEY
+from ctdbpy.wire.sites import Reclaim, ReclaimStep, RemoteCopies, RemoteCopy
 from ctdbpy.wire.structures import VnnMap
 
 _NOT_LEADER: Final = "only the leader may ask for this"
@@ -42,46 +43,10 @@ async def _stand_by(components: Components, request: Request, srvid: int) -> Rep
     if not srvid:
         components.cluster_lock.begin_check()
         was_left_out = state.lease.suspended or any(each.is_invalid for each in state.databases.values())
-        await _note_transactions(components)
+        await note_transactions(state, components.jobs)
         if was_left_out:
-            _end_transactions(state)
+            end_transactions(state)
     return Reply(data=RemoteCopies(tuple(described)).pack())
-
-
-async def _note_transactions(components: Components) -> None:
-    """Note which clients hold a transaction lock, before the leader wipes this node's copy of the locks.
-
-    Samba and the `ctdb` tool have different formats for the lock. Both name its holder by a pid of 64 bits.
-    """
-    state = components.state
-    locks = state.databases.get(db_id_of(LOCKS))
-    for database in [each for each in state.databases.values() if not each.is_volatile]:
-        if locks is None or not locks.is_frozen:
-            return
-        key = transaction_lock_key(database.db_id)
-        outcome = await components.jobs.start(JobKind.FETCH, locks.db_id, key, session=locks.session).ended
-        lock = outcome.data[RecordHeader.SIZE :]
-        if not lock and not (outcome.data and RecordHeader.unpack(outcome.data).dmaster == state.pnn):
-            # The lock has not been here since the last wipe, so its holder has not released it.
-            continue
-        for client in state.clients.values():
-            if client.pid and U64.pack(client.pid) in lock:
-                client.transactions.add(database.db_id)
-            else:
-                client.transactions.discard(database.db_id)
-
-
-def _end_transactions(state: State) -> None:
-    """Disconnect the clients that were in a transaction when this node was suspended or left out.
-
-    Other nodes may have committed since, so these clients may have read old records.
-    """
-    for client in state.clients.values():
-        for db_id in sorted(client.transactions):
-            name = state.databases[db_id].name
-            reason = f"its lock for a transaction on {name!r} has ended with this node's lease"
-            state.emit(DropClient(client.client_id, reason))
-        client.transactions.clear()
 
 
 async def _describe(components: Components, database: Database, leader: int, srvid: int) -> RemoteCopy:

@@ -78,6 +78,10 @@ class Commits:
         state = self._state
         if state.own.is_remote and not database.is_volatile:
             return await self._commit_by_leader(client, database, buffer)
+        if database.committing and number_after(buffer) is not None:
+            # The lock's last holder has died during its commit, which may have the same number.
+            await self._serving.until(lambda: not database.committing, 2 * state.tunables.control_timeout)
+            return await self._answer_after_recovery(client, database, buffer)
         reason = self._cannot(client.client_id, database)
         if reason == _IN_RECOVERY and number_after(buffer) is not None:
             return await self._answer_after_recovery(client, database, buffer)

@@ -324,7 +324,7 @@ def with_transaction():
     attach(cluster, 0, LOCKS, Control.DB_ATTACH)
     for client_id in (1, 2):
         cluster.nodes[REMOTE].connect(client_id, pid=1000 + client_id)
-    set_transaction_lock(cluster, U64.pack(1001))
+    set_transaction_lock(cluster, U64.pack(1001) + U32.pack(0) + U32.pack(REMOTE))
     return cluster
 
 
