@@ -299,7 +299,10 @@ class OneLeader(Checker):
 
 
 class LeaderHoldsLock(Checker):
-    """If the cluster lock is the quorum, only the node that holds it completes a recovery."""
+    """If the cluster lock is the quorum, only the node that holds it completes a recovery.
+
+    The only node of a main site may have a lock of its own: no other node can lead.
+    """
 
     def __init__(self, history: History, lock: ClusterLock) -> None:
         super().__init__(history)
@@ -307,6 +310,9 @@ class LeaderHoldsLock(Checker):
 
     def recovered(self, generation: Generation) -> None:
         quorum = self.history.nodes[generation.leader].quorum
+        is_alone = sum(not node.is_remote for node in self.history.nodes) == 1
+        if is_alone and self._lock.has_another(generation.leader):
+            return
         if quorum is Quorum.LOCK and not self._lock.is_held_for_all_it_knows(generation.leader):
             raise self.fail(
                 f"n{generation.leader} completed generation {generation.number} "

@@ -32,6 +32,8 @@ SLOW_S: Final = (0.2, 14.0)
 #: Both are shorter than in production, as runs are, and keep their order.
 STALLED_S: Final = 0.5
 EVICTED_S: Final = 1.0
+#: A helper notices after this time that its path leads to another file, as `host.lock_helper` does.
+REPLACED_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +75,10 @@ class ClusterLock:
     def is_held_for_all_it_knows(self, pnn: int) -> bool:
         """True if this node holds the lock, or has lost it and does not know that yet."""
         return pnn in (hold.node.pnn for hold in (self._holder, self._untold) if hold is not None)
+
+    def has_another(self, pnn: int) -> bool:
+        """True if this node locks another file than the cluster lock."""
+        return pnn in self._others or any(hold.node.pnn == pnn for hold in self._other_holders.values())
 
     def take(self, node: SimNode, attempt: int, *, only_look: bool) -> None:
         """A node's helper tries to take the lock, or only checks whether it could."""
@@ -187,8 +193,18 @@ class ClusterLock:
             self.lose()
 
     def make_one(self) -> None:
-        """All nodes have the same lock again."""
+        """All nodes have the same lock again. The mount hides a locked file on a local disk."""
         self._others.clear()
+        hidden = {name: hold for name, hold in self._other_holders.items() if name != OTHER_NAME}
+
+        def notice() -> None:
+            for name, hold in hidden.items():
+                if self._other_holders.get(name) is hold:
+                    del self._other_holders[name]
+                    self._say(hold, inputs.LockLost(hold.attempt, "it is another file now"))
+
+        if hidden:
+            self._world.later(REPLACED_S, notice)
 
     def mend(self) -> None:
         """The storage works again, and helpers that hung go on."""
