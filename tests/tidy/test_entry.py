@@ -140,7 +140,9 @@ def test_a_run_that_is_told_to_end_cleans_up_first(tmp_path: Path, number: signa
         "    print('fixture torn down', flush=True)\n"
         "def test_it(thing):\n"
         "    print('test is running', flush=True)\n"
-        "    signal.sigtimedwait([signal.SIGUSR1], 60)\n",
+        # Python handles a signal that arrives just before a system call only when that call ends.
+        "    for _ in range(600):\n"
+        "        signal.sigtimedwait([signal.SIGUSR1], 0.1)\n",
     )
     assert run.stdout is not None
     for line in run.stdout:
