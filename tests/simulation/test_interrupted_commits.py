@@ -7,6 +7,7 @@ import pytest
 
 from ctdbpy.sim.clients import Program
 from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.node_host import SimNodeHost
 from ctdbpy.sim.transactions import PERSISTENT, Transactor, Turn
 from ctdbpy.wire.codecs import U32, U64
 from ctdbpy.wire.controls import Control
@@ -62,14 +63,23 @@ def test_a_client_is_disconnected_exactly_if_another_commit_has_its_number(clust
     assert cut_off.lives is (others != 1)
 
 
-def test_a_client_learns_that_the_recovery_has_kept_its_commit(cluster):
+def test_a_client_learns_that_the_recovery_has_kept_its_commit_when_the_history_is_on_disk(
+    cluster, monkeypatch
+):
     leader = cluster.nodes[0].node.state.leader
     own, lost = (node for node in cluster.nodes if node.pnn != leader)
     client = Committer(cluster, own)
     cluster.world.run(1)
+    held = []
+    monkeypatch.setattr(SimNodeHost, "keep_history", lambda *arguments: held.append(arguments))
     lost.power_off()
     client.commit()
     cluster.world.run(3)
+    assert not own.node.state.is_recovering and not client.committed
+    monkeypatch.undo()
+    for arguments in held:
+        SimNodeHost.keep_history(*arguments)
+    cluster.world.run(1)
     assert client.lives and client.committed == [1]
 
 

@@ -41,6 +41,7 @@ _REMOTE_CLIENT: Final = -1
 
 #: Status of the answer to UPDATE_RECORD if libtdb has refused the records.
 UPDATE_REFUSED: Final = 1
+_DISK_RETRY_S: Final = 1.0
 _IN_RECOVERY: Final = "recovery is active"
 _LATE: Final = Outcome(status=-1, error="the worker took longer than ControlTimeout")
 
@@ -108,6 +109,13 @@ class Commits:
         state = self._state
         while client.client_id in state.clients and database.db_id in state.databases:
             if not await self._is_rebuilt_everywhere(database):
+                continue
+            thaws = database.thaws
+            if await self._histories.written(database):
+                # As in `_write`: the commit would look unfinished after a crash.
+                await self._runner.sleep(_DISK_RETRY_S)
+                continue
+            if not self._serving.serves(database) or database.thaws != thaws:
                 continue
             try:
                 is_taken = is_number_taken(state, database, buffer)
