@@ -25,6 +25,8 @@ RETRY_S: Final = 0.1
 DELAY_S: Final = (0.00005, 0.002)
 #: A connection breaks if its bytes are not acknowledged for this time (`net.links.SILENCE_MS`).
 SILENCE_S: Final = 10.0
+#: After this time without packets, a TCP keepalive finds a connection whose other end is closed.
+KEEPALIVE_S: Final = 3.0
 #: How many times a connection can send without an acknowledgement before TCP holds the bytes back.
 UNACKNOWLEDGED_MAX: Final = 10
 #: The likelihood of a loss on a flaky path. Lost datagrams never arrive, lost bytes RETRANSMISSION_S later.
@@ -255,6 +257,8 @@ class Network:
         peer.records.add_link(connection.in_id, node.pnn, False)
         back = self._of(peer.pnn, node.pnn)
         if back is None or not (back.out_open and back.in_open):
+            if back is not None and self._is_open(back, peer.pnn):
+                peer.later(KEEPALIVE_S, lambda: self._notice_later(peer.pnn, node.pnn, back, "reset"))
             # If an answer has replaced an old connection, the peer has closed its own, and retries later.
             if not is_answer:
                 self._try(peer.pnn, node.pnn, is_answer=True)
