@@ -533,6 +533,12 @@ class Cluster:
                 # This member has not got the new content yet. Note what it has now.
                 self._found(node, self._db_id, node.workers.content(self._db_id))
         generation.members = frozenset(node.pnn for node in members)
+        for node in (self.nodes[pnn] for pnn in sorted(generation.mapped - generation.members)):
+            database = node.node.state.databases.get(self._db_id) if node.is_up else None
+            last = self.history.newest
+            if database and last and database.generation == last.number:
+                # Its copy was pulled, but its commit has failed, and it has the next map already.
+                self.history.departed.append(counters_in(node.workers.content(self._db_id)))
         self._look_at_left_copies(generation)
         self.history.newest = generation
         for checker in self.checkers:
