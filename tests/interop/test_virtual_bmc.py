@@ -14,7 +14,7 @@ import pytest
 from ctdbpy.net.fence_orders import Deed, Stop
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.fencer import conftest
-from tests.unit.fencer.conftest import SECRET, Box, free_port, ipmi, run_box
+from tests.unit.fencer.conftest import EXPIRING_S, SECRET, Box, free_port, ipmi, run_box
 from tests.unit.fencer.test_devices import Start
 
 start = conftest.start
@@ -48,10 +48,11 @@ def test_each_talk_has_a_session_of_its_own_and_closes_it(start: Start, tmp_path
         wait_until(lambda: box.told, "the device has the order")
         fencer.send(Stop(number))
         assert fencer.answer().error == "it was given up"
-        assert "does not go off" in fencer.ask(Deed.OFF, limit_s=1.5).error
+        assert "does not go off" in fencer.ask(Deed.OFF, limit_s=EXPIRING_S).error
         (tmp_path / "lies").unlink()
         assert fencer.ask(Deed.OFF).state == "off"
-        wait_until(lambda: len(closed.read_text().split()) == 4, "all sessions are closed")
+        # A log-in whose last answer is late is closed too, and then repeated.
+        wait_until(lambda: len(closed.read_text().split()) >= 4, "all sessions are closed")
 
 
 def test_a_controller_with_an_ipmi_key_needs_that_key(start: Start, tmp_path: Path) -> None:

@@ -32,6 +32,8 @@ from ctdbpy.net.mailbox import Mailbox, make_memory, make_wake_fd
 from tests.unit.daemon.conftest import wait_until
 
 LIMIT_S = 20.0
+#: A timeout that a test lets expire. The log-in and the first requests must fit in, also on a busy machine.
+EXPIRING_S = 4.0
 M = TypeVar("M", bound=Message)
 SECRET = "a-secret"
 
@@ -103,10 +105,9 @@ class Box:
         new.replace(self.directory / "power")
 
     @property
-    def told(self) -> int:
-        """How often it was told to switch the host."""
-        path = self.directory / "told"
-        return len(path.read_text().splitlines()) if path.exists() else 0
+    def told(self) -> bool:
+        """Whether it was told to switch the host. Not a count: a slow device gets copies of a request."""
+        return (self.directory / "told").exists()
 
 
 def free_port() -> int:

@@ -7,14 +7,16 @@ The other sides are OpenIPMI's simulator of a management controller, and Net-SNM
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 
 import pytest
 
 from ctdbpy.config.fence_devices import FenceDevice, Kind
 from ctdbpy.daemon.fence_devices import built_in
+from ctdbpy.fencer import talks
 from ctdbpy.net.fence_orders import Deed, Device, Stop
 from tests.unit.daemon.conftest import wait_until
-from tests.unit.fencer.conftest import SECRET, Box, Process, free_port, ipmi
+from tests.unit.fencer.conftest import EXPIRING_S, SECRET, Box, Process, free_port, ipmi
 
 Start = Callable[..., Process]
 
@@ -51,7 +53,7 @@ def test_a_device_that_accepts_the_order_and_does_nothing_is_noticed(
     start: Start, box: Box, device: Device
 ) -> None:
     (box.directory / "lies").touch()
-    answer = start(device).ask(Deed.OFF, limit_s=0.5)
+    answer = start(device).ask(Deed.OFF, limit_s=EXPIRING_S)
     assert answer.state == ""
     assert answer.error == "it accepts the order, but the host does not go off"
     assert box.told
@@ -78,11 +80,34 @@ def test_a_refusal_counts_only_if_the_host_stays_on(start: Start, box: Box, devi
     (box.directory / "lies").touch()
     fencer = start(device)
     answer = fencer.ask(Deed.OFF)
-    assert (answer.state, box.told) == ("", 1)
+    assert (answer.state, box.told) == ("", True)
     assert answer.error and "accepts" not in answer.error
     (box.directory / "lies").unlink()
+    (box.directory / "told").unlink()
     assert fencer.ask(Deed.OFF).state == "off"
-    assert box.told == 2
+    assert box.told
+
+
+@pytest.mark.parametrize("goes_off", [False, True])
+def test_a_refused_request_is_not_repeated(goes_off: bool) -> None:
+    requests = []
+
+    class Refusing:
+        def open(self):
+            yield from ()
+
+        def is_on(self):
+            yield from ()
+            return not (goes_off and requests)
+
+        def turn(self, *, on):
+            assert not requests
+            requests.append(on)
+            raise talks.DeviceError("refused")
+
+    with nullcontext() if goes_off else pytest.raises(talks.DeviceError, match="refused"):
+        list(talks.switch(Refusing(), on=False))
+    assert requests == [False]
 
 
 def test_a_wrong_secret_is_named(start: Start, box: Box, device: Device) -> None:
