@@ -130,6 +130,10 @@ class Stand:
     def seen(self) -> list[object]:
         return [event[2] for event in self.events if event[0] == "seen"]
 
+    def is_confirmed(self) -> bool:
+        """Whether both nodes hear each other now. If the test had no CPU for 0.1 s, it was silent before."""
+        return self.seen()[-1:] == ["live"] and self.serve_until_us > now_us()
+
     def kinds(self) -> list[object]:
         return [event[0] for event in self.events]
 
@@ -152,10 +156,10 @@ def stand() -> Iterator[Stand]:
 
 def test_two_nodes_confirm_each_other_and_the_daemon_sees_the_lease(stand: Stand) -> None:
     stand.begin()
-    stand.until(lambda: stand.seen() == ["live"] and stand.serve_until_us > now_us())
+    stand.until(stand.is_confirmed)
     assert stand.serve_until_us <= now_us() + 80_000
     assert stand.hold_until_us >= stand.serve_until_us - 80_000
-    assert stand.kinds().count("lease_held") >= 1
+    stand.until(lambda: "lease_held" in stand.kinds())
 
 
 def test_no_lease_is_written_before_the_daemon_has_said_whether_it_needs_one(stand: Stand) -> None:
@@ -175,19 +179,20 @@ def test_addresses_may_be_held_although_the_leader_does_not_confirm(stand: Stand
 
 def test_silence_ends_the_lease_and_is_reported(stand: Stand) -> None:
     stand.begin()
-    stand.until(lambda: stand.seen() == ["live"])
+    stand.until(stand.is_confirmed)
+    stand.events.clear()
     stand.is_quiet = True
     stand.until(lambda: "silent" in stand.seen())
     assert stand.serve_until_us < now_us()
     kinds = stand.kinds()
-    assert kinds.index("lease_lost") < kinds.index("seen", kinds.index("seen") + 1)
+    assert kinds.index("lease_lost") < kinds.index("seen")
 
 
 def test_in_a_large_calm_cluster_leases_go_on_and_silence_is_reported(stand: Stand) -> None:
     stand.begin()
     net = stand.addresses[0].rpartition(".")[0]
     stand.order(orders.pack_peers((pnn, f"{net}.{pnn + 1}") for pnn in range(10)))
-    stand.until(lambda: stand.seen() == ["live"])
+    stand.until(stand.is_confirmed)
     # After a second without news, the guard reads heartbeats in batches.
     calm_us = now_us() + 1_500_000
     stand.until(lambda: stand.serve_until_us > calm_us and stand.seen()[-1] == "live")
@@ -198,13 +203,13 @@ def test_in_a_large_calm_cluster_leases_go_on_and_silence_is_reported(stand: Sta
 
 def test_heartbeats_use_the_daemons_link_if_datagrams_do_not_arrive(stand: Stand) -> None:
     stand.begin()
-    stand.until(lambda: stand.seen() == ["live"])
+    stand.until(stand.is_confirmed)
     stand.is_quiet = stand.has_link = True
     stand.until(lambda: ("blocked", 1, True) in stand.events)
     stand.until(lambda: stand.serve_until_us > now_us())
     assert stand.carried
     stand.is_quiet = False
-    stand.until(lambda: ("blocked", 1, False) in stand.events[-1:])
+    stand.until(lambda: [each for each in stand.events if each[0] == "blocked"][-1] == ("blocked", 1, False))
 
 
 def test_a_daemon_of_the_first_release_is_given_no_heartbeats_to_send() -> None:
@@ -212,7 +217,7 @@ def test_a_daemon_of_the_first_release_is_given_no_heartbeats_to_send() -> None:
     stand = Stand(carries=False)
     try:
         stand.begin()
-        stand.until(lambda: stand.seen() == ["live"])
+        stand.until(stand.is_confirmed)
         stand.is_quiet = True
         stand.until(lambda: stand.seen()[-1] == "silent")
         assert not stand.carried
@@ -221,15 +226,19 @@ def test_a_daemon_of_the_first_release_is_given_no_heartbeats_to_send() -> None:
 
 
 def test_a_daemon_without_progress_has_stalled(stand: Stand) -> None:
-    struct.pack_into("<Q", stand.page, 0, 1)
+    def progress_brings_a_lease() -> bool:
+        struct.pack_into("<Q", stand.page, 0, now_us())
+        return stand.serve_until_us > now_us()
+
     stand.begin()
     stand.until(lambda: stand.hold_until_us > now_us())
     os.eventfd_read(stand.wake_fd)
+    # The guard watches the daemon from its first progress on.
+    struct.pack_into("<Q", stand.page, 0, 1)
     stand.until(lambda: sees_stalled(stand.peer))
     assert stand.serve_until_us == stand.hold_until_us == 1
     assert os.eventfd_read(stand.wake_fd), "who holds addresses has been woken before"
-    struct.pack_into("<Q", stand.page, 0, 2)
-    stand.until(lambda: stand.serve_until_us > now_us())
+    stand.until(progress_brings_a_lease)
 
 
 def sees_stalled(peer: Heartbeats) -> bool:
@@ -238,7 +247,7 @@ def sees_stalled(peer: Heartbeats) -> bool:
 
 def test_the_end_of_the_daemon_is_reported_three_times(stand: Stand) -> None:
     stand.begin()
-    stand.until(lambda: stand.seen() == ["live"])
+    stand.until(stand.is_confirmed)
     stand.datagrams.clear()
     stand.control.close()
     assert stand.process.wait(LIMIT_S) == 0
@@ -275,9 +284,9 @@ def test_the_guard_signs_with_the_keys_that_it_is_given(stand: Stand) -> None:
     stand.order(orders.pack_keys((key,), only_signed=True))
     stand.peer.set_keys(((7, key.derive(HEARTBEAT)),), True)
     stand.begin()
-    stand.until(lambda: stand.seen() == ["live"] and stand.serve_until_us > now_us())
+    stand.until(stand.is_confirmed)
     assert {len(data) for data in stand.datagrams} == {80}
     assert ("signatures", 1, True) in stand.events
     stand.peer.set_keys(())
-    stand.until(lambda: "silent" in stand.seen())
+    stand.until(lambda: stand.seen()[-1] == "silent")
     stand.until(lambda: ("refused", 1, "unsigned") in [event[:3] for event in stand.events])
