@@ -29,6 +29,8 @@ from ctdbpy.wire.controls import Control
 LIMIT_S = 30.0
 #: With these, a busy machine causes no failover.
 PATIENT_TUNABLES = "".join(f"{name}={value}\n" for name, value in PATIENT.items())
+#: The same, to follow the address of a node in a cluster file. With that file, `ctdb.tunables` is not read.
+PATIENT_NODE = f", tunables: {PATIENT}"
 
 _numbers = itertools.count()
 
@@ -211,6 +213,12 @@ def cpu_s(pid: int) -> float:
     """Processor time a process has used."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def cpu_wait_s(pid: int) -> float:
+    """How long a thread has waited for a CPU. The kernel adds a wait when it ends."""
+    figures = Path(f"/proc/{pid}/schedstat")
+    return int(figures.read_text().split()[1]) / 1e9 if figures.exists() else 0.0
 
 
 def wait_for_idle_workers(daemon: Daemon) -> None:

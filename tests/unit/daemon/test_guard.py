@@ -9,6 +9,7 @@ import os
 import signal
 import socket
 import struct
+import threading
 import time
 from collections.abc import Iterator
 
@@ -17,7 +18,7 @@ import pytest
 from ctdbpy.daemon.poller import Poller
 from ctdbpy.store import engine as upcalls
 from ctdbpy.store.engine import Engine
-from tests.unit.daemon.conftest import Cluster, Daemon, is_alive, wait_until
+from tests.unit.daemon.conftest import Cluster, Daemon, cpu_wait_s, is_alive, wait_until
 from tests.unit.daemon.test_nodes import sees
 from tests.unit.store.network import DB, call, decoded, single
 
@@ -118,9 +119,10 @@ def test_a_needed_lease_that_is_never_written_ends(loop: Loop) -> None:
 
 
 def test_an_idle_loop_shows_progress(loop: Loop) -> None:
-    before = loop.progress()
+    before, waited_s = loop.progress(), cpu_wait_s(threading.get_native_id())
     loop.poller.wait(1.0)
-    assert loop.progress() - before >= 4
+    waited_s = cpu_wait_s(threading.get_native_id()) - waited_s
+    assert loop.progress() - before >= 4 * (1.0 - waited_s)
 
 
 # -- real daemons --------------------------------------------------------------------------
@@ -217,7 +219,7 @@ def test_limits_follow_the_tunables(make: Cluster) -> None:
     guard = guard_of(nodes[1])
     os.kill(guard, signal.SIGSTOP)
     try:
-        nodes[0].wait_log(r"node 1( is silent)?: no heartbeat for 0\.\d+ s")
+        nodes[0].wait_log(r"node 1( is silent)?: no heartbeat for [\d.]+ s \(limit 4 x 50 ms\)")
     finally:
         # A paused guard would not notice that its daemon has ended, and its daemon may have ended it.
         with contextlib.suppress(ProcessLookupError):

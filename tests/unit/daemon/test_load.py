@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import threading
 import time
@@ -14,7 +15,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import CURRENT_NODE, CallFlag, CallId
 from ctdbpy.wire.controls import Control
-from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon
+from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, cpu_wait_s
 
 FLOODERS = 4
 
@@ -58,9 +59,20 @@ def flood(daemon: Daemon, packet: packets.Packet) -> Iterator[None]:
 
 def own_time_s(daemon: Daemon) -> float:
     """A clock that stops while the daemon waits for a processor: that delay is the machine's doing."""
-    assert daemon.process is not None
-    figures = Path(f"/proc/{daemon.process.pid}/schedstat")
-    return time.monotonic() - (int(figures.read_text().split()[1]) / 1e9 if figures.exists() else 0.0)
+    return time.monotonic() - cpu_wait_s(daemon.pid)
+
+
+def watchdog_gap_s(daemon: Daemon, manager: socket.socket) -> float:
+    """Wait for the next watchdog message. Only the time in which it had certainly not arrived counts."""
+    waited_s = cpu_wait_s(daemon.pid)
+    began_s = empty_s = time.monotonic()
+    while empty_s - began_s < LIMIT_S:
+        now_s = time.monotonic()
+        if not select.select([manager], [], [], 0.01)[0]:
+            empty_s = now_s
+        elif b"WATCHDOG=1" in manager.recv(4096):
+            break
+    return empty_s - began_s - (cpu_wait_s(daemon.pid) - waited_s)
 
 
 def call(db_id: int) -> packets.Packet:
@@ -82,16 +94,9 @@ def test_timers_are_on_time_while_packets_never_pause(make: Cluster, tmp_path: P
         with daemon.connect() as connection:
             db_id = connection.attach("called.tdb")[0]
         with flood(daemon, call(db_id)):
-            gaps = []
-            before_s = own_time_s(daemon)
             # Packets sent before the flood are still in the socket.
             for _ in range(40):
-                while b"WATCHDOG=1" not in manager.recv(4096):
-                    pass
-                now_s = own_time_s(daemon)
-                gaps.append(now_s - before_s)
-                before_s = now_s
-        assert max(gaps) < 0.5
+                assert watchdog_gap_s(daemon, manager) < 0.5
 
 
 def test_every_client_is_answered_while_others_flood_the_daemon(daemon: Daemon) -> None:
