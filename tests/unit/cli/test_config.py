@@ -28,7 +28,7 @@ from ctdbpy.wire.structures import (
     TunableValue,
 )
 from tests.unit.cli.conftest import Run
-from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, wait_until
+from tests.unit.daemon.conftest import LIMIT_S, PATIENT_NODE, Cluster, Daemon, wait_until
 from tests.unit.daemon.test_configuring import addresses_of, give_cluster_file
 
 Config = Callable[..., subprocess.CompletedProcess[str]]
@@ -354,7 +354,7 @@ def test_a_file_that_one_node_cannot_use_changes_no_node(
     assert done.stderr.startswith(
         f"ctdbctl: cannot apply it, nothing was changed: node 1: {wanted}:8: there is no interface 'nosuch0'"
     )
-    wanted.write_text(own.replace(f"address: {addresses_of(first)[1]}", "deleted: true"))
+    wanted.write_text(own.replace(f"address: {addresses_of(first)[1]}{PATIENT_NODE}", "deleted: true"))
     done = config(first, "apply", "--yes", str(wanted))
     assert (done.returncode, "still connected; shut its daemon down first" in done.stderr) == (1, True), (
         done.stderr

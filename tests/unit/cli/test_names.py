@@ -17,7 +17,7 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.names import with_node_names
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest
 from tests.unit.cli.conftest import Run
-from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, wait_until
+from tests.unit.daemon.conftest import LIMIT_S, PATIENT_NODE, Cluster, Daemon, wait_until
 
 NAMES = {0: "alpha", 1: "beta"}
 
@@ -66,7 +66,7 @@ def named_cluster(daemon: Daemon, names: tuple[str, ...]) -> str:
     """Give a daemon a cluster file with names. Returns its text."""
     nodes = zip((daemon.base / "nodes").read_text().split(), names, strict=True)
     text = "nodes:\n" + "".join(
-        f"- {{number: {number}, name: {name}, address: {address}}}\n"
+        f"- {{number: {number}, name: {name}, address: {address}{PATIENT_NODE}}}\n"
         for number, (address, name) in enumerate(nodes)
     )
     text += (
@@ -135,7 +135,7 @@ def test_an_answer_can_be_watched(run: Run, daemon: Daemon, tmp_path: Path) -> N
             stdout=out,
         )
         try:
-            wait_until(lambda: len(shown.read_text().splitlines()) == 1, "the first answer")
+            wait_until(lambda: len(shown.read_text().splitlines()) >= 1, "the first answer")
             with daemon.connect() as connection:
                 connection.ask(Control.DISABLE_NODE)
             wait_until(lambda: "DISABLED" in shown.read_text(), "the change")

@@ -20,7 +20,7 @@ from ctdbpy.wire.structures import (
     NodeMap,
     TunableValue,
 )
-from tests.unit.daemon.conftest import Cluster, Daemon, wait_until
+from tests.unit.daemon.conftest import PATIENT_NODE, Cluster, Daemon, wait_until
 
 SCRIPT = """\
 #!/bin/sh
@@ -30,8 +30,9 @@ echo "${0##*/} $1 $CTDB_OPTION_A $CTDB_OPTION_B" >>"$CTDB_BASE/said"
 
 def give_cluster_file(daemon: Daemon, addresses: list[str], rest: str = "") -> str:
     """Use a cluster file instead of upstream's files. Returns its text."""
+    patient = PATIENT_NODE if len(addresses) > 1 else ""
     text = "nodes:\n" + "".join(
-        f"- {{number: {number}, address: {address}}}\n" for number, address in enumerate(addresses)
+        f"- {{number: {number}, address: {address}{patient}}}\n" for number, address in enumerate(addresses)
     )
     text += (
         f"settings:\n  logging: {{location: 'file:{daemon.base}/log', log level: DEBUG}}\n"
@@ -135,11 +136,11 @@ def test_a_node_that_is_missing_keeps_its_number(make: Cluster) -> None:
     text = give_cluster_file(first, [own, other])
     give_cluster_file(second, [own, other])
     first.start()
-    without = text.replace(f"- {{number: 1, address: {other}}}\n", "")
+    without = text.replace(f"- {{number: 1, address: {other}{PATIENT_NODE}}}\n", "")
     assert (
         "keep '- {number: 1, deleted: true}'" in configure(first, ConfigurationAction.CHECK, without).problems
     )
-    deleted = text.replace(f"address: {other}", "deleted: true")
+    deleted = text.replace(f"address: {other}{PATIENT_NODE}", "deleted: true")
     assert configure(first, ConfigurationAction.STORE, deleted).problems == ""
     with first.connect() as connection:
         connection.ask(Control.RELOAD_NODES_FILE)

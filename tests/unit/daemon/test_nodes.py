@@ -38,8 +38,8 @@ from tests.unit.daemon.conftest import (
 
 @pytest.fixture
 def pair(make: Cluster) -> Iterator[list[Daemon]]:
-    """Two connected nodes. If one hangs, keepalives end its link."""
-    yield begin(make, "KeepaliveInterval=1\nKeepaliveLimit=2\nStallLimit=600000\n")
+    """Two connected nodes."""
+    yield begin(make, "StallLimit=600000\n")
 
 
 def begin(make: Cluster, tunables: str) -> list[Daemon]:
@@ -79,7 +79,8 @@ def test_a_killed_peer_is_noticed_named_and_taken_back(pair: list[Daemon]) -> No
     wait_until(lambda: all(sees(node, 2) for node in pair), "both see both again")
 
 
-def test_a_peer_that_hangs_is_disconnected_and_taken_back(pair: list[Daemon]) -> None:
+def test_a_peer_that_hangs_is_disconnected_and_taken_back(make: Cluster) -> None:
+    pair = begin(make, "KeepaliveInterval=1\nKeepaliveLimit=2\nStallLimit=600000\n")
     first, second = pair
     os.kill(second.pid, signal.SIGSTOP)
     try:
