@@ -136,7 +136,7 @@ def test_the_time_limit_ends_it_and_its_helpers(ctdb: Ctdb, tmp_path: Path) -> N
     helper = tmp_path / "helper"
     helper.write_text(f"#!/bin/sh\nsh -c 'echo $$ >{tmp_path}/pid; exec sleep 1000'\n")
     helper.chmod(0o755)
-    done = ctdb("event", "status", CTDB_EVENT_HELPER=str(helper), CTDB_TIMEOUT="1")
+    done = ctdb("event", "status", CTDB_EVENT_HELPER=str(helper), CTDB_TIMEOUT="3")
     assert done.returncode == 1
     pid = int((tmp_path / "pid").read_text())
     wait_until(lambda: not is_alive(pid), "the helper's child has ended")

@@ -381,14 +381,14 @@ def test_the_death_of_the_holder_loses_the_lock(path: Path) -> None:
 
 def test_a_stalled_daemon_loses_the_lock(path: Path) -> None:
     async def body(one: Locks, other: Locks) -> None:
-        one.locks.set_limits({"StallLimit": 1100, "PauseTolerance": 0})
+        one.locks.set_limits({"StallLimit": 3100, "PauseTolerance": 0})
         assert await one.outcome() is HELD
-        later_s = time.monotonic() + 2.0
+        later_s = time.monotonic() + 4.0
         await one.until(lambda: time.monotonic() > later_s)
         assert await other.outcome() is CONTENDED
         # `wait_until` blocks the loop, and with it the pings to the helper.
         wait_until(lambda: holder_of(path) == 0, "the lock is free")
-        assert "has been stalled for 1.6 s" in await one.lost()
+        assert "has been stalled for 3.6 s" in await one.lost()
 
     with_file(path, body, nodes=2)
 

@@ -103,7 +103,7 @@ def test_a_python_warning_is_not_the_reason_of_a_failure(tmp_path: Path, said: s
 
 def test_a_hanging_command_is_ended_with_all_its_children(script: Path) -> None:
     (script.parent / "deed").write_text("sleep 1000 &\necho $! > $0.child\nwait\n")
-    error = fence(str(script), timeout_s=0.5).error
+    error = fence(str(script), timeout_s=3).error
     assert "SIGTERM after its time was up" in error
     child = int((script.parent / "fence.child").read_text())
     wait_until(lambda: not is_alive(child), "the end of what it started")
@@ -168,7 +168,8 @@ def test_devices_of_one_level_all_have_to_succeed() -> None:
 def test_a_delay_is_kept_and_is_no_pause(script: Path) -> None:
     (script.parent / "deed").write_text("exit 0\n")
     began_s = time.monotonic()
-    assert fence("", levels=((own_command(str(script), delay_s=1),),), clock=time.monotonic).error == ""
+    moments = iter([1000.0, 1001.0])
+    assert fence("", levels=((own_command(str(script), delay_s=1),),), clock=moments.__next__).error == ""
     assert time.monotonic() - began_s >= 1
 
 

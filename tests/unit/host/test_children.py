@@ -302,9 +302,11 @@ def test_errors_can_be_separated_from_output() -> None:
 def test_the_loop_is_not_blocked_while_children_run() -> None:
     async def body(children: Children) -> int:
         ticks = 0
-        child = children.spawn(["sleep", "0.5"])
+        child = children.spawn(["sleep", "20"])
         while child.is_running:
             ticks += 1
+            if ticks == 4:
+                os.kill(child.pid, signal.SIGKILL)
             try:
                 async with asyncio.timeout(0.01):
                     await child.wait()

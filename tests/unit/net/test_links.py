@@ -68,8 +68,9 @@ def test_a_refused_connection_is_logged_once_with_node_address_errno_and_likely_
     async def scenario() -> None:
         first = network.node(0)
         tries = first.links._peers[1]
-        await first.stays(lambda: tries.retry_s, 0.5)
-        assert tries.retry_s > 2 * RETRY_FIRST_S
+        # Each attempt doubles the delay, so two have failed when this loop ends.
+        while tries.retry_s <= 4 * RETRY_FIRST_S:
+            await first.stays(lambda: not first.is_up, RETRY_FIRST_S)
         (line,) = first.logged
         assert line == (
             f"cannot connect to node 1 at {network.addresses[1]} port {network.port}: "

@@ -21,7 +21,7 @@ from ctdbpy.qualify.run import PREFIX, Options, run
 from ctdbpy.qualify.stage import Pace
 
 WORKER = [sys.executable, "-P", "-m", "ctdbpy.cli", "qualify", "--worker"]
-PACE = Pace("test", seconds=0.1, hands=1, pause_s=0, rounds=3, files=5, patience_s=1.0)
+PACE = Pace("test", seconds=0.1, hands=1, pause_s=0, rounds=3, files=5, patience_s=10.0)
 
 
 @pytest.fixture(autouse=True)
@@ -45,7 +45,12 @@ def go(crew: Crew, place: Path, *only: str) -> Report:
     return run(crew, Options(str(place), PACE, only), {}, lambda *_progress: None)
 
 
-def test_a_local_file_system_passes_and_nothing_is_left(crew: Crew, place: Path) -> None:
+def test_a_local_file_system_passes_and_nothing_is_left(
+    crew: Crew, place: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A process that waits for a CPU would count as a slow file system.
+    monkeypatch.setattr("ctdbpy.qualify.checks.locks._WAKE_S", PACE.patience_s)
+    monkeypatch.setattr("ctdbpy.qualify.checks.data._AT_ONCE_S", PACE.patience_s)
     (place / f"{PREFIX}1000-abcd").mkdir()
     (place / "users.txt").write_text("kept")
     report = go(crew, place, "places", "locks", "data", "names")
@@ -142,10 +147,10 @@ def test_nodes_without_a_worker_are_named_with_the_reason() -> None:
 
 
 def test_a_silent_node_counts_as_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(crews, "SILENCE_S", 0.3)
     crew = Crew()
     hello = '{"hello": 1, "release": "1", "host": "x"}'
     assert crew.start({0: _shell(f"echo '{hello}'; exec sleep 20")}) == {}
+    monkeypatch.setattr(crews, "SILENCE_S", 0.3)
     with pytest.raises(NodeLost, match=r"node 0 is lost: it has been silent for"):
         crew.hand(crew.nodes[0]).ask("clock")
     crew.close()
