@@ -11,7 +11,7 @@ from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.test_ctdbctl import STAMP
-from tests.unit.daemon.conftest import Cluster, Daemon, wait_until
+from tests.unit.daemon.conftest import PATIENT_TUNABLES, Cluster, Daemon, wait_until
 
 ADDRESSES = ("192.0.2.1", "2001:db8::1")
 
@@ -26,7 +26,14 @@ def addressed(make: Cluster, **files: str) -> list[Daemon]:
         node.spawn()
     for node in nodes:
         node.wait_serving()
+    # A node serves before its first `monitor` event has made it healthy.
+    wait_until(lambda: all(map(sees_all_healthy, nodes)), "both nodes are healthy")
     return nodes
+
+
+def sees_all_healthy(node: Daemon) -> bool:
+    with node.connect() as connection:
+        return not any(each.flags for each in connection.ask(Control.GET_NODEMAP).nodes)
 
 
 def ask(run: Run, node: Daemon, address: str) -> Any:
@@ -72,7 +79,7 @@ def test_every_node_says_why_an_address_is_where_it_is(run: Run, make: Cluster) 
 
 def test_an_address_may_have_a_home(run: Run, make: Cluster) -> None:
     homes = "".join(f"{each} 1\n" for each in ADDRESSES)
-    nodes = addressed(make, ctdb__tunables="IPAllocAlgorithm=0\n", home_nodes=homes)
+    nodes = addressed(make, ctdb__tunables=f"{PATIENT_TUNABLES}IPAllocAlgorithm=0\n", home_nodes=homes)
     for address in ADDRESSES:
 
         def is_at_home(address: str = address) -> bool:

@@ -29,11 +29,10 @@ def test_a_recovery_has_one_incident_on_all_nodes_and_the_next_has_another(make:
             found: int = connection.ask(Control.GETVNNMAP).generation
             return found
 
-    wait_until(lambda: generation(one) == generation(other), "both serve in one generation")
-    incident = f"{generation(one):08x}"
+    # Equal generations are not enough: during a recovery, both may be invalid or never be used.
     wait_until(
-        lambda: incident in _recoveries(one) and incident in _recoveries(other),
-        f"both logs tell of {incident}",
+        lambda: f"{generation(one):08x}" in _recoveries(one).keys() & _recoveries(other).keys(),
+        "both logs have the current generation",
     )
     before = set(_recoveries(one))
     assert other.process is not None

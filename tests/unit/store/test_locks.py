@@ -15,6 +15,7 @@ from ctdbpy.errors import ProtocolError, StoreError
 from ctdbpy.store import lockwaits
 from ctdbpy.store.lockwaits import Op, WaitAnswer, WaitRequest
 from ctdbpy.store.tdb import Tdb
+from tests.unit.daemon.conftest import is_alive, wait_until
 from tests.unit.store.conftest import LIMIT_S, MUTEX, WaiterProcess
 
 Start = Callable[[Tdb], WaiterProcess]
@@ -149,14 +150,7 @@ def test_a_blocked_waiter_dies_with_its_daemon(
             "os.kill(os.getpid(), signal.SIGKILL)\n"
         )
         pid = int(pid_file.read_text())
-        nobody = threading.Event()
-        for _ in range(int(LIMIT_S / 0.005)):
-            status = Path(f"/proc/{pid}/stat")
-            if not status.exists() or ") Z " in status.read_text():
-                break
-            nobody.wait(0.005)
-        else:
-            raise AssertionError(f"the waiter {pid} outlived its daemon")
+        wait_until(lambda: not is_alive(pid), "the waiter has ended with its daemon")
         tdb.chainunlock(b"key")
 
 
