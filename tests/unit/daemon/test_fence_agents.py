@@ -212,7 +212,9 @@ def logins(directory: Path, program: str, text: str, more: str = "") -> Iterator
     (directory / program).write_text(text)
     (directory / program).chmod(0o755)
     (directory / "state").write_text("on\n")
-    port = free_port()
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        port = probe.getsockname()[1]
     config = directory / "sshd_config"
     config.write_text(_SSHD.format(port=port, directory=directory, more=more))
     Path("/run/sshd").mkdir(exist_ok=True)
