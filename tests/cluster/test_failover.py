@@ -66,6 +66,7 @@ class Watched:
         root = str(Path(__file__).resolve().parents[2])
         self.lab.spawn("c0", argv, self._watch_log, env={"PYTHONPATH": root})
         self.settle()
+        self.wait_answered(set(ADDRESSES), after=-1)
 
     def start(self, host: str) -> HostProcess:
         self.cluster.start(host)
@@ -77,6 +78,14 @@ class Watched:
 
     def answers(self) -> list[Answer]:
         return read_answers(self._watch_log.read_text())
+
+    def wait_answered(self, addresses: set[str], *, after: int) -> None:
+        """Wait until each of these addresses has answered a later question than number `after`."""
+        wait_until(
+            f"{sorted(addresses)} answer",
+            lambda: addresses <= {each.address for each in self.answers() if each.question > after},
+            timeout_s=20,
+        )
 
     def now(self) -> int:
         """The number of the last question that was answered."""
@@ -177,14 +186,13 @@ def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
         wait_until("it hears of the takeover", lambda: not watched.on_host(victim), timeout_s=20)
     said, taken = len(talk.read_text()), watched.now()
     wait_until("the client has gone on", lambda: len(talk.read_text()) > said + 10, timeout_s=10)
+    watched.wait_answered(lost, after=taken)
     end = watched.now()
     assert client.poll() is None, talk.read_text()
     client.kill()
     answers = watched.answers()
     for address in ADDRESSES:
-        if address in lost:
-            assert any(each.address == address and each.question >= taken for each in answers), address
-        else:
+        if address not in lost:
             assert longest_silence_s(answers, address, since=begin, until=end) <= DOUBLE_MAX_S, address
         assert longest_double_s(answers, address) <= DOUBLE_MAX_S, address
     mend(watched, victim)
@@ -198,12 +206,7 @@ def test_a_node_that_shuts_down_hands_its_addresses_over(watched: Watched) -> No
     watched.cluster.stop(victim)
     others = [watched.on_host(host) for host in watched.lab.nodes if host != victim]
     assert set.union(*others) == set(ADDRESSES)
-    stopped = watched.now()
-    wait_until(
-        "its addresses answer",
-        lambda: lost <= {each.address for each in watched.answers() if each.question > stopped},
-        timeout_s=20,
-    )
+    watched.wait_answered(lost, after=watched.now())
     watched.cluster.start(victim)
     watched.cluster.wait_healthy()
     watched.settle()
