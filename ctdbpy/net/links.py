@@ -287,8 +287,8 @@ class Links:
                 self._sayings.say(f"cannot use the connection to node {peer.pnn}: {error}")
             except OSError as error:
                 refusal = explain(error.errno or errno.EIO, self._port)
-                if refusal != peer.last_refusal:
-                    peer.last_refusal = refusal
+                if refusal not in peer.refusals:
+                    peer.refusals.add(refusal)
                     where = f"node {peer.pnn} at {peer.address} port {self._port}"
                     self._log(f"cannot connect to {where}: {refusal}")
 
@@ -300,7 +300,7 @@ class Links:
             connection, tls = await self._security.dial(peer)
         else:
             connection = await self.path_mtu.dial(peer)
-        peer.last_refusal = ""
+        peer.refusals.clear()
         peer.outgoing = self._hand_over(peer.pnn, True, connection, tls)
         peer.outgoing_is_secure = tls is not None
         peer.outgoing_since_s = self._now_s()

@@ -28,7 +28,8 @@ class Peer:
     #: When each connection was made.
     outgoing_since_s: float = 0.0
     incoming_since_s: float = 0.0
-    last_refusal: str = ""
+    #: Errors that are logged since the last connection. With a host that is off, two of them take turns.
+    refusals: set[str] = field(default_factory=set)
     #: Time of the next try to connect, and the delay after that one. `hurry` ends the wait early.
     next_try_s: float = 0.0
     retry_s: float = RETRY_FIRST_S
