@@ -112,6 +112,12 @@ class Setup:
     f"much longer. Default: {PROPOSED_S} on virtual machines and bonds, else 0. Give some seconds if you "
     "will use power fencing.",
 )
+@click.option(
+    "--storage-driver",
+    metavar="DRIVER",
+    help="Makes the file system release a lost node: cephfs, glusterfs, a program, or none. On a terminal, "
+    "the one for this host's file system is proposed.",
+)
 @click.option("--key", metavar="FILE", help="Use the keys in this file. Default: a new key.")
 @click.option(
     "-n",
@@ -131,6 +137,7 @@ def init(
     lock: str | None,
     quorum: str | None,
     pause_tolerance: str | None,
+    storage_driver: str | None,
     key: str | None,
     dry_run: bool,
 ) -> int:
@@ -149,7 +156,7 @@ def init(
     own = look(paths)
     if own.taken:
         raise ClientError(f"{NOTHING}this host cannot be in a new cluster: {own.taken}")
-    given = Given(nodes, addresses, interfaces, lock, quorum, key, pause_tolerance)
+    given = Given(nodes, addresses, interfaces, lock, quorum, key, pause_tolerance, storage_driver)
     questions = Questions(session, own, given)
     setup = _earlier(paths) if own.is_unfinished and given == Given() else None
     try:

@@ -31,6 +31,7 @@ from ctdbpy.cli.new_cluster import (
 )
 from ctdbpy.cli.pause_checks import PROPOSED_S, pause_causes
 from ctdbpy.cli.session import Session
+from ctdbpy.config.storage import failover_cost, fitting_driver
 from ctdbpy.config.tunables_file import plain_number, read_tunable
 from ctdbpy.config.values import Invalid
 from ctdbpy.errors import ClientError
@@ -50,6 +51,7 @@ class Given:
     quorum: str | None = None
     key: str | None = None
     pause_tolerance: str | None = None
+    storage_driver: str | None = None
 
 
 class Questions:
@@ -112,7 +114,18 @@ class Questions:
         if self._given.quorum:
             self._options += ["--quorum", self._given.quorum]
         lock = "" if lock in (None, NONE) else str(lock)
-        return Answers(addresses, interfaces, lock, self._given.quorum or "", self._pause_tolerance_s(nodes))
+        tolerance_s, driver = self._pause_tolerance_s(nodes), self._storage_driver(nodes)
+        return Answers(addresses, interfaces, lock, self._given.quorum or "", tolerance_s, driver)
+
+    def _storage_driver(self, nodes: Sequence[NewNode]) -> str:
+        """The setting `storage driver`. It evicts nodes and needs a key, so only a person chooses it."""
+        driver = self._given.storage_driver
+        if driver is None and len(nodes) > 1 and (proposal := fitting_driver()):
+            click.echo(f"note: {failover_cost(None, '')}", err=True)
+            driver = self._ask("Storage driver", proposal) if self._can_ask else None
+        if driver:
+            self._options += ["--storage-driver", driver]
+        return driver or ""
 
     def _pause_tolerance_s(self, nodes: Sequence[NewNode]) -> int | None:
         """The tunable PauseTolerance, None if there was no reason to set it. Raises ClientError."""

@@ -33,7 +33,9 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.plausibility import fixed_addresses, mistakes_of
 from ctdbpy.config.secrets import open_to_all
 from ctdbpy.config.service_files import check_service_files
+from ctdbpy.config.storage import failover_cost
 from ctdbpy.config.upstream_files import UpstreamFiles
+from ctdbpy.config.values import Quorum
 from ctdbpy.errors import ConfigError, HostError
 from ctdbpy.host.interface_script import skipped_code
 
@@ -78,11 +80,17 @@ def check_host(paths: Paths, file: Path | None) -> list[Finding]:
 
 
 def fence_notes(paths: Paths, file: Path | None) -> list[str]:
-    """Which side decides that a node is fenced, if any does."""
+    """Which side decides that a node is fenced, if any does, and what the file system adds to a failover."""
     try:
-        return fence_deciders(load_target(paths, file).fences, pacemaker_decides())[1]
+        configuration = load_target(paths, file)
     except ConfigError:
         return []  # `check_host` reports it.
+    settings = configuration.settings
+    notes = fence_deciders(configuration.fences, pacemaker_decides())[1]
+    lock = (settings.lock or "") if configuration.quorum is Quorum.LOCK else ""
+    if len(configuration.nodes) > 1 and (cost := failover_cost(settings.storage_driver, lock)):
+        notes.append(cost)
+    return notes
 
 
 def _rated(text: str) -> Finding:

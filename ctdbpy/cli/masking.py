@@ -33,7 +33,8 @@ _URL: Final = re.compile(r"(://[^/\s:@]*:)[^/\s@]+@")
 _CHAP: Final = re.compile(r"((?:incoming|outgoing)user[ \t]+\S+[ \t]+)\S+", re.I)
 #: A program and its arguments: the value of `fence command`, or a fence agent (fence_*).
 _FENCE: Final = re.compile(
-    r"(?P<program>(?:fence command[\"']?[ \t]*[:=][ \t]*[\"']?[^\s\"']+|[\w./-]*\bfence_\w+))"
+    r"(?P<program>(?:(?:fence command|storage driver(?=[\"' \t:=]+/))"
+    r"[\"']?[ \t]*[:=][ \t]*[\"']?[^\s\"']+|[\w./-]*\bfence_\w+))"
     r"(?P<arguments>[ \t]+[^}\n]+)",
     re.I,
 )
@@ -113,7 +114,8 @@ def _masked_value(name: str, value: Any) -> Any:
         return mask_data(value)
     if _NAME.search(name) and name != _RECORD_KEY:
         return MASK
-    if name.endswith("fence command") and isinstance(value, str):
+    is_program = name.endswith("storage driver") and str(value).startswith("/")
+    if (is_program or name.endswith("fence command")) and isinstance(value, str):
         program, _blank, arguments = value.partition(" ")
         return f"{program}{_without_words(' ' + arguments)}" if arguments else value
     return mask_data(value)

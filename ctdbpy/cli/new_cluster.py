@@ -87,6 +87,7 @@ class Answers:
     lock: str = ""
     quorum: str = ""
     pause_tolerance_s: int | None = None
+    storage_driver: str = ""
 
 
 # -- proposals ----------------------------------------------------------------------------------------
@@ -172,7 +173,11 @@ def cluster_file(
         ClusterNode(number, node.address, name if node.name or names.count(name) == 1 else "")
         for number, (node, name) in enumerate(zip(nodes, names, strict=True))
     )
-    top = (("cluster lock", answers.lock), ("quorum", answers.quorum))
+    top = (
+        ("cluster lock", answers.lock),
+        ("quorum", answers.quorum),
+        ("storage driver", answers.storage_driver),
+    )
     return ClusterFile(
         SOURCE,
         members,

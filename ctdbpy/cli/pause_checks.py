@@ -45,9 +45,11 @@ def pause_warnings(configuration: Configuration, interface: str) -> Iterator[str
         return
     # In test mode, all nodes are processes on one host.
     causes = [] if configuration.paths.test_mode else pause_causes(interface)
-    devices = (each for _pnn, levels in configuration.fences for level in levels for each in level)
-    if any(each.kind is not Kind.DISK for each in devices):
+    kinds = {each.kind for _pnn, levels in configuration.fences for level in levels for each in level}
+    if kinds - {Kind.DISK, Kind.STORAGE}:
         causes.append("fencing powers a lost host off")
+    if Kind.STORAGE in kinds:
+        causes.append("the file system evicts a lost host")
     if ctdbd_s := keepalive_tolerance_s(configuration.tunables):
         causes.append(f"KeepaliveInterval and KeepaliveLimit ask for {ctdbd_s} s, but heartbeats decide")
     if not causes:

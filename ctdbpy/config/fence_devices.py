@@ -30,6 +30,7 @@ class Kind(Enum):
     AGENT    a program of the package fence-agents
     COMMAND  a program of the administrator's own
     DISK     the node itself, which is asked by the disk heartbeat to give up its records and addresses
+    STORAGE  a storage driver that evicts the node. It has no key: it is the device of nodes without one
     """
 
     IPMI = "ipmi"
@@ -37,6 +38,7 @@ class Kind(Enum):
     AGENT = "agent"
     COMMAND = "command"
     DISK = "disk"
+    STORAGE = "storage"
 
     @property
     def is_built_in(self) -> bool:
@@ -85,6 +87,8 @@ class FenceDevice:
                 return f"ipmi {self.target}"
             case Kind.DISK:
                 return "the shared disk"
+            case Kind.STORAGE:
+                return self.target
 
     @property
     def why_unsupported(self) -> str:

@@ -54,9 +54,9 @@ class FenceReader(TreeReader):
             self._say(tree.line, "a fence device needs names with values, such as '- ipmi: 10.0.9.1'")
             return None
         names = [key.text for key, _value in tree]
-        kinds = [kind for kind in Kind if kind.value in names]
+        kinds = [kind for kind in _KEYS if kind.value in names]
         if len(kinds) != 1:
-            known = ", ".join(kind.value for kind in Kind)
+            known = ", ".join(kind.value for kind in _KEYS)
             self._say(tree.line, f"a fence device has exactly one of the keys {known}")
             return None
         (kind,) = kinds
@@ -154,6 +154,8 @@ def _target_problem(kind: Kind, text: str) -> str:
                 if truth(text):
                     return ""
             return "write 'disk: yes', or leave the device out; the setting 'disk heartbeat' names the disk"
+        case Kind.STORAGE:
+            raise AssertionError("it has no key")
         case Kind.COMMAND:
             if not text.startswith("/") or len(text.split()) > 1:
                 return "write the full path of a program, without arguments"

@@ -10,6 +10,7 @@ from ctdbpy.config.cluster_file import ClusterFile, ClusterNode
 from ctdbpy.config.fence_devices import FenceDevice, Kind, Levels
 from ctdbpy.config.nodes import NodeAddress
 from ctdbpy.config.settings import Settings
+from ctdbpy.config.storage import CEPHFS, FILE_SYSTEMS, driver_of
 from ctdbpy.config.values import Quorum
 
 NEEDS_QUORUM: Final = (
@@ -21,16 +22,14 @@ _NEEDS_MAJORITY: Final = (
 
 
 def command_fences(settings: Settings, nodes: Iterable[NodeAddress]) -> tuple[tuple[int, Levels], ...]:
-    """The fence command as the only device of each node."""
-    if settings.fence_command is None:
-        return ()
-    levels = _by_command(settings)
-    return tuple((node.pnn, levels) for node in nodes if not node.deleted)
+    """The fence command, or else the storage, as the only device of each node."""
+    levels = _default_levels(settings)
+    return tuple((node.pnn, levels) for node in nodes if levels and not node.deleted)
 
 
 def cluster_fences(file: ClusterFile, settings: Settings) -> tuple[tuple[int, Levels], ...]:
-    """The devices of each node. The fence command is for nodes without devices of their own."""
-    others = () if settings.fence_command is None else _by_command(settings)
+    """The devices of each node."""
+    others = _default_levels(settings)
     found = ((node.number, node.fences or others) for node in file.nodes if not node.deleted)
     return tuple((number, levels) for number, levels in found if levels)
 
@@ -41,6 +40,8 @@ def unusable_fencing(settings: Settings, nodes: Iterable[NodeAddress], quorum: Q
         return ""
     if settings.watchdog is not None and quorum is not Quorum.MAJORITY:
         return "watchdog"
+    if driver_of(settings.storage_driver) and quorum is Quorum.NONE:
+        return "storage driver"
     return "fence command" if settings.fence_command is not None and quorum is Quorum.NONE else ""
 
 
@@ -58,7 +59,7 @@ def cluster_fence_problem(file: ClusterFile, node: ClusterNode, settings: Settin
     if by_disk and settings.disk_heartbeat is None:
         line = by_disk[0].fences[0][0].line
         return f"{line}: fence: 'disk: yes' needs the setting 'disk heartbeat' in section cluster"
-    if with_devices and settings.fence_command is None and settings.watchdog is None:
+    if with_devices and not _default_levels(settings) and settings.watchdog is None:
         for each in present:
             if not each.fences:
                 why = "if it is lost, the others wait for ever"
@@ -75,9 +76,11 @@ def _uses_disk(levels: Levels) -> bool:
     return any(device.kind is Kind.DISK for level in levels for device in level)
 
 
-def _by_command(settings: Settings) -> Levels:
-    assert settings.fence_command is not None
-    device = FenceDevice(
-        Kind.COMMAND, settings.fence_command, timeout_s=settings.fence_timeout_s, name="the fence command"
-    )
-    return ((device,),)
+def _default_levels(settings: Settings) -> Levels:
+    """What fences a node that has no devices of its own."""
+    timeout_s = settings.fence_timeout_s
+    if command := settings.fence_command:
+        return ((FenceDevice(Kind.COMMAND, command, timeout_s=timeout_s, name="the fence command"),),)
+    if driver_of(settings.storage_driver) == CEPHFS:
+        return ((FenceDevice(Kind.STORAGE, FILE_SYSTEMS[CEPHFS].title, timeout_s=timeout_s),),)
+    return ()

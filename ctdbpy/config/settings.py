@@ -38,6 +38,7 @@ class Settings:
     quorum: Quorum = Quorum.AUTO
     fence_command: str | None = None
     fence_timeout_s: int = 20
+    storage_driver: str | None = None
     watchdog: str | None = None
     watchdog_timeout_s: int = 10
     disk_heartbeat: str | None = None

@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from ctdbpy.config.locks import read_deprecated_lock, read_lock
 from ctdbpy.config.quantities import truth, whole_number
+from ctdbpy.config.storage import read_storage_driver
 from ctdbpy.config.values import (
     Context,
     Value,
@@ -224,9 +225,25 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "fence_timeout_s",
         "seconds, from 1",
         "20",
-        "Time limit for the fence command.",
+        "Time limit for the fence command and for the storage driver.",
         read_integer(1),
         unit="s",
+        own=True,
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "storage driver",
+        "storage_driver",
+        "cephfs [OPTIONS], glusterfs, FILE [ARGUMENTS], none",
+        "none",
+        (
+            "Makes the cluster file system release a lost node, so that clients do not wait for its timeout. "
+            "cephfs evicts the node, which also fences it; its options are user=NAME, conf=FILE and fs=NAME. "
+            "glusterfs ends the connections to the node. The leader runs a program as 'FILE ARGUMENTS "
+            "release PNN ADDRESS'. Needs a quorum."
+        ),
+        read_storage_driver,
         own=True,
         shared=True,
     ),

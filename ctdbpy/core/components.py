@@ -18,6 +18,7 @@ from ctdbpy.core.failover.takeovers import Takeovers
 from ctdbpy.core.fencing.checks import FenceChecks
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.shared_disk import SharedDisk
+from ctdbpy.core.fencing.storage import Storage
 from ctdbpy.core.fencing.third_nodes import ThirdNodes
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import PublicAddress
@@ -165,6 +166,7 @@ class Components:
         self.fence_checks = FenceChecks(state, self.runner)
         self.fencing = Fencing(state, self.runner, self.watchdogs, self.third_nodes, self.fence_checks)
         self.shared_disk = SharedDisk(state)
+        self.storage = Storage(state, self.runner, self.third_nodes)
         self.agreeing = Agreeing(state, self.cluster_lock)
         self.fitness = Fitness(state, self.bans)
         self.sites = Sites(state, self.agreements, self.serve_lease)
@@ -194,6 +196,7 @@ class Components:
             self.histories,
             self.stale_copies,
             self.continuity,
+            self.storage,
         )
         self.reachability = Reachability(state, self.bans)
         self.leader_loop = LeaderLoop(
@@ -287,6 +290,7 @@ class Components:
         self.returns.settle()
         self.fencing.settle()
         self.shared_disk.settle()
+        self.storage.settle()
         self.leader_loop.settle()
         if self._has_sites:
             # The leader may just have ended the leases of a remote node.

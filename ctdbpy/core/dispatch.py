@@ -95,6 +95,10 @@ class Host(Protocol):
 
     def check_fence(self, effect: effects.CheckFence) -> None: ...
 
+    def release_node(self, effect: effects.ReleaseNode) -> None: ...
+
+    def probe_storage(self) -> None: ...
+
     def run_event(self, effect: effects.RunEvent) -> None: ...
 
     def stop_event(self, event_id: int) -> None: ...
@@ -179,6 +183,10 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             host.stop_fence(pnn)
         case effects.CheckFence():
             host.check_fence(effect)
+        case effects.ReleaseNode():
+            host.release_node(effect)
+        case effects.ProbeStorage():
+            host.probe_storage()
         case effects.RunEvent():
             host.run_event(effect)
         case effects.StopEvent(event_id):

@@ -420,11 +420,13 @@ class Fence:
     """Have a fence device switch a node off. `inputs.Fenced` answers.
 
     attempt: 0 uses the node's first device, 1 the next one, and so on. After the last comes the first again.
+    storage_addresses: as in `ReleaseNode`.
     """
 
     pnn: int
     address: str
     attempt: int = 0
+    storage_addresses: tuple[str, ...] = ()
 
 
 @immutable
@@ -444,6 +446,24 @@ class CheckFence:
     check_id: int
     pnn: int
     address: str
+
+
+@immutable
+class ReleaseNode:
+    """Have the storage driver release a lost node. Each member does so at its leader's request.
+
+    storage_addresses: by these the file system knows that node; empty if the node has not told them.
+    """
+
+    pnn: int
+    address: str
+    storage_addresses: tuple[str, ...]
+    is_leader: bool
+
+
+@immutable
+class ProbeStorage:
+    """Have the storage driver try this host's mounts. `inputs.StorageProbed` answers."""
 
 
 @immutable
@@ -645,6 +665,8 @@ Effect = (
     | Fence
     | StopFence
     | CheckFence
+    | ReleaseNode
+    | ProbeStorage
     | RunEvent
     | StopEvent
     | TellAdministrator

@@ -176,3 +176,16 @@ class Membership:
     def exclude(self, pnns: Iterable[int], now_s: float) -> None:
         """The map leaves out exactly these connected nodes. Without any: the next leader may take in all."""
         self.excluded_since_s = {pnn: self.excluded_since_s.get(pnn, now_s) for pnn in pnns}
+
+
+@dataclass(slots=True)
+class StorageFacts:
+    """What the storage driver has found. `fencing.storage` changes it."""
+
+    #: The IP addresses by which the file system knows this host, and by pnn those of the other nodes.
+    addresses: tuple[str, ...] = ()
+    peers: dict[int, tuple[str, ...]] = field(default_factory=dict)
+    #: Why this node cannot use the file system, "" if it can.
+    fault: str = ""
+    #: Why the file system will delay a failover, "" if no reason is known.
+    cost: str = ""

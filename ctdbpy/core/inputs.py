@@ -487,6 +487,7 @@ class Fenced:
     """A node is certainly switched off (`effects.Fence`). If `error` is set, that is not known.
 
     by: The device that was used. says: what it has confirmed. is_last: the node has no further device.
+    keeps_running: the device has only stopped the node's writes, so its heartbeats may still arrive.
     """
 
     pnn: int
@@ -494,11 +495,14 @@ class Fenced:
     by: str = ""
     is_last: bool = True
     says: str = "that it is off"
+    keeps_running: bool = False
 
 
 @immutable
 class DeviceState:
     """What a fence device says about a node: "on", "off", or "" if it was not asked. `error`: it cannot say.
+
+    The storage knows nothing of the node's power, and says "ready".
 
     Devices of one level are used together. Levels are tried one after the other, from 0.
     took_s: how long the answer took. timeout_s: the device's timeout.
@@ -518,6 +522,29 @@ class FenceChecked:
 
     check_id: int
     devices: tuple[DeviceState, ...]
+
+
+@immutable
+class StoragePrepared:
+    """The state of the storage driver has changed.
+
+    addresses: by these the file system knows this host. error: why the driver could not release a node.
+    cost: why the file system will delay a failover as it is configured.
+    """
+
+    addresses: tuple[str, ...] = ()
+    error: str = ""
+    cost: str = ""
+
+
+@immutable
+class StorageProbed:
+    """The answer to `effects.ProbeStorage`; `mounts` is None if the driver has failed.
+
+    mounts: each mount point, and why it does not work: "" if it does, None if it does not answer.
+    """
+
+    mounts: tuple[tuple[str, str | None], ...] | None
 
 
 class DiskState(Enum):
@@ -695,6 +722,8 @@ Input = (
     | LockValueWritten
     | Fenced
     | FenceChecked
+    | StoragePrepared
+    | StorageProbed
     | DiskChanged
     | DiskSeen
     | EventEnded

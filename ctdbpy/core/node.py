@@ -76,6 +76,8 @@ from ctdbpy.core.inputs import (
     ShutdownAsked,
     SignaturesSeen,
     Started,
+    StoragePrepared,
+    StorageProbed,
     TimeElapsed,
     TraverseEnded,
 )
@@ -252,6 +254,10 @@ class Node:
                 components.fencing.done(happened)
             case FenceChecked():
                 components.fence_checks.seen(happened)
+            case StoragePrepared():
+                components.storage.prepared(happened)
+            case StorageProbed():
+                components.storage.probed(happened)
             case DiskChanged():
                 components.shared_disk.changed(happened)
             case DiskSeen():
@@ -372,6 +378,7 @@ class Node:
         components.links.begin()
         components.election.begin()
         components.fence_checks.begin()
+        components.storage.begin()
         self._has_joined = True
         state.runstate = RunState.FIRST_RECOVERY
         state.emit(NotifyServiceManager("first recovery", True))

@@ -13,7 +13,7 @@ from enum import Enum
 from typing import Final
 
 from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage
-from ctdbpy.core.facts import Disk, Hearing, Lease, LockFacts, Membership, SiteFacts
+from ctdbpy.core.facts import Disk, Hearing, Lease, LockFacts, Membership, SiteFacts, StorageFacts
 from ctdbpy.core.inputs import NodeAddress, PeerState, PublicAddress
 from ctdbpy.core.node_history import NodeHistory
 from ctdbpy.core.policies import policy_for
@@ -106,6 +106,7 @@ class NodeConfig:
     leader_timeout_s: float = 5.0
     lock_timeout_s: float = 120.0
     fences: bool = False
+    has_storage_driver: bool = False
     watchdog_ms: int = 0
     watchdog_problem: str = ""
     mistakes: tuple[str, ...] = ()
@@ -297,6 +298,7 @@ class State:
         self.wall_offset_s = config.wall_offset_s
         #: There are fence devices. `NodesRead` may change that.
         self.fences = config.fences
+        self.storage = StorageFacts()
         self.history = NodeHistory(config.pnn, config.first_event)
         self._listeners: dict[int, Callable[[int, bytes], None]] = {}
 

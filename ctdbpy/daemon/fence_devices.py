@@ -22,6 +22,7 @@ from ctdbpy.config.fence_devices import SWITCH_MODELS, FenceDevice, Kind
 from ctdbpy.config.files import read_secret
 from ctdbpy.daemon.disk_heartbeat import DiskHeartbeat
 from ctdbpy.daemon.fencer import Fencer
+from ctdbpy.daemon.storage import Storage
 from ctdbpy.errors import ConfigError, HostError
 from ctdbpy.host.children import Child, Children, Exit, split_command
 from ctdbpy.net.fence_orders import Answer, Deed, Device
@@ -45,6 +46,7 @@ class Use:
     pnn: int
     address: str
     deed: Deed
+    storage_addresses: tuple[str, ...] = ()
     is_given_up: bool = False
     _enders: list[Callable[[], object]] = field(default_factory=list)
 
@@ -70,7 +72,9 @@ class FenceDevices:
         fencer: Fencer,
         disk: DiskHeartbeat | None,
         spawn: Callable[[str, Coroutine[Any, Any, None]], object],
+        storage: Storage | None = None,
     ) -> None:
+        self._storage = storage
         self._children = children
         self._fencer = fencer
         self._disk = disk
@@ -85,6 +89,8 @@ class FenceDevices:
         try:
             if device.kind is Kind.DISK:
                 return await self._by_disk(device, use)
+            if device.kind is Kind.STORAGE:
+                return await self._by_storage(use)
             if device.kind.is_built_in:
                 return await self._built_in(device, use)
             if device.kind is Kind.AGENT:
@@ -96,6 +102,15 @@ class FenceDevices:
     async def _by_disk(self, device: FenceDevice, use: Use) -> Answer:
         assert self._disk is not None, "only the daemon has a disk heartbeat"
         return await self._disk.order(use.pnn, use.deed, float(device.timeout_s), use.when_given_up)
+
+    async def _by_storage(self, use: Use) -> Answer:
+        storage = self._storage
+        assert storage is not None, "only the daemon has a storage driver"
+        if use.deed is Deed.STATUS:
+            error = await storage.check()
+            return Answer(0, state="" if error else "ready", error=error)
+        use.when_given_up(lambda: storage.stop(f"the fencing of node {use.pnn} was given up"))
+        return Answer(0, error=await storage.fence(use.pnn, use.address, use.storage_addresses))
 
     async def _built_in(self, device: FenceDevice, use: Use) -> Answer:
         limit_s = float(device.timeout_s)

@@ -53,7 +53,7 @@ class Fences:
 
     def fence(self, wanted: Fence) -> None:
         """Switch a node off; `Fenced` follows."""
-        use = self._uses[wanted.pnn] = Use(wanted.pnn, wanted.address, Deed.OFF)
+        use = self._uses[wanted.pnn] = Use(wanted.pnn, wanted.address, Deed.OFF, wanted.storage_addresses)
         self._spawn(f"fence node {wanted.pnn}", self._fence(wanted, use, self._clock()))
 
     def stop(self, pnn: int) -> None:
@@ -85,6 +85,8 @@ class Fences:
         fenced = Fenced(wanted.pnn, "; ".join(errors), by=names, is_last=number == len(levels) - 1)
         if all(device.kind is Kind.DISK for device in levels[number]):
             fenced = replace(fenced, says=_GIVEN_UP)
+        elif all(device.kind is Kind.STORAGE for device in levels[number]):
+            fenced = replace(fenced, says="that it has evicted the node", keeps_running=True)
         self._step(fenced)
 
     async def _switch_off(self, device: FenceDevice, use: Use, decided_s: float) -> Answer:

@@ -29,6 +29,7 @@ from ctdbpy.daemon.fences import Fences
 from ctdbpy.daemon.guard import Guard
 from ctdbpy.daemon.history_file import HistoryFile
 from ctdbpy.daemon.key_file import KeyFile
+from ctdbpy.daemon.storage import Storage
 from ctdbpy.daemon.workers import Workers
 from ctdbpy.errors import ConfigError, StoreError
 from ctdbpy.host.logs import python_level
@@ -53,6 +54,7 @@ class NodeHost:
     workers: Workers
     cluster_locks: ClusterLocks
     fences: Fences
+    storage: Storage
     disk: DiskHeartbeat
     guard: Guard
     addresses: Addresses
@@ -163,6 +165,14 @@ class NodeHost:
     def check_fence(self, effect: effects.CheckFence) -> None:
         """Ask a node's fence devices whether they work."""
         self.fences.check(effect)
+
+    def release_node(self, effect: effects.ReleaseNode) -> None:
+        """Have the file system release a lost node."""
+        self.storage.release(effect)
+
+    def probe_storage(self) -> None:
+        """Try this host's mounts."""
+        self.storage.probe()
 
     # -- databases ------------------------------------------------------------------------------
 

@@ -29,6 +29,7 @@ from ctdbpy.config.addresses import host_has
 from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.plausibility import mistakes_of
+from ctdbpy.config.storage import driver_of, failover_cost
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.node import Node
 from ctdbpy.core.quorum import Agreement, Quorum
@@ -64,6 +65,7 @@ from ctdbpy.daemon.processes import keep_own_build
 from ctdbpy.daemon.pump import Pump
 from ctdbpy.daemon.records import FileLayout, LocalRecords
 from ctdbpy.daemon.selector import EngineSelector
+from ctdbpy.daemon.storage import Storage
 from ctdbpy.daemon.tasks import Tasks
 from ctdbpy.daemon.workers import Workers
 from ctdbpy.errors import ConfigError, HostError, StoreError
@@ -359,8 +361,19 @@ class _Start:
             lease_fd=guard.memory_fd,
             realtime=configuration.settings.realtime_scheduling and not paths.test_mode,
         )
+        storage = Storage(
+            children,
+            lambda happened: pump.step(happened),
+            tasks.spawn,
+            setting=configuration.settings.storage_driver,
+            timeout_s=configuration.settings.fence_timeout_s,
+            failover_cost=lambda: failover_cost(
+                configuration.settings.storage_driver,
+                node.state.cluster_lock if node.state.policy.lock_decides else "",
+            ),
+        )
         fences = Fences(
-            FenceDevices(children, fencer, disk, tasks.spawn),
+            FenceDevices(children, fencer, disk, tasks.spawn, storage),
             lambda happened: pump.step(happened),
             tasks.spawn,
             may_serve=lambda: poller.has_lease,
@@ -418,6 +431,7 @@ class _Start:
             workers=workers,
             cluster_locks=cluster_locks,
             fences=fences,
+            storage=storage,
             disk=disk,
             guard=guard,
             addresses=addresses,
@@ -449,6 +463,7 @@ class _Start:
         fences.use(dict(configuration.fences))
         pump.start(selector.upcalls_fd)
         disk.start()
+        storage.start()
         keys.begin()
         if notifier.watchdog_s is not None:
             _keep_alive(notifier, notifier.watchdog_s / 2)
@@ -462,6 +477,7 @@ class _Start:
         keys.stop()
         fencer.stop()
         disk.stop()
+        storage.stop("this daemon ends")
         tasks.cancel_all()
         for error in await children.end_all(grace_s=0.5):
             log.warning("%s", error)
@@ -542,6 +558,7 @@ class _Start:
             leader_timeout_s=float(settings.leader_timeout_s),
             lock_timeout_s=float(settings.lock_timeout_s),
             fences=bool(configuration.fences),
+            has_storage_driver=bool(driver_of(settings.storage_driver)),
             mistakes=tuple(mistakes_of(configuration)),
             databases=tuple(
                 FoundDatabase(name, health.reason(name) or "")

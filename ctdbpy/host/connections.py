@@ -54,6 +54,7 @@ _MAPPED: Final = bytes(10) + b"\xff\xff"
 _REQUEST: Final = struct.Struct("=BBBxI")
 _IDENTITY: Final = struct.Struct("!HH16s16s")
 _IDENTITY_BYTES: Final = 48
+_INODE: Final = struct.Struct("=68xI")
 #: A filter program for the kernel. It compares the port and then jumps: 8 bytes if it is equal, to the end,
 #: which accepts the socket; otherwise 12 bytes, beyond the end, which rejects it.
 _BYTECODE: Final = struct.Struct("=HHBBHBBH")
@@ -78,6 +79,7 @@ class TcpSocket:
     client_waits: bool
     family: int
     identity: bytes
+    inode: int = 0
 
 
 def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 0) -> list[TcpSocket]:
@@ -87,6 +89,16 @@ def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 
     except FileNotFoundError:
         # The kernel has no module tcp_diag, but it has these files.
         return [each for each in _read_tables() if each.address in addresses and port in (0, each.port)]
+
+
+def all_sockets(netlink: Netlink) -> list[TcpSocket]:
+    """Return all sockets of this host, without listening ones. Raises OSError."""
+    families = (socket.AF_INET, socket.AF_INET6)
+    return [_socket_of(each) for family in families for _, each in netlink.dump(_BY_FAMILY, _listing(family))]
+
+
+def _listing(family: int) -> bytes:
+    return _REQUEST.pack(family, socket.IPPROTO_TCP, 0, _ALL_STATES) + bytes(_IDENTITY_BYTES)
 
 
 def _read_tables() -> Iterator[TcpSocket]:
@@ -127,7 +139,7 @@ def _ask_kernel(netlink: Netlink, addresses: Collection[bytes], port: int) -> li
     found: list[TcpSocket] = []
     # IPv4 connections to a program that listens on IPv6 are listed under IPv6.
     for family, keys in ((socket.AF_INET, wanted), (socket.AF_INET6, wanted | mapped)):
-        body = _REQUEST.pack(family, socket.IPPROTO_TCP, 0, _ALL_STATES) + bytes(_IDENTITY_BYTES)
+        body = _listing(family)
         if port:
             body += _BYTECODE.pack(_BYTECODE.size, _REQUEST_BYTECODE, _PORT_EQUALS, 8, 12, 0, 0, port)
         for _kind, answer in netlink.dump(_BY_FAMILY, body):
@@ -148,6 +160,7 @@ def _socket_of(answer: bytes) -> TcpSocket:
         answer[1] in _CLIENT_WAITS,
         answer[0],
         identity,
+        _INODE.unpack_from(answer)[0],
     )
 
 

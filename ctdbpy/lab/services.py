@@ -71,6 +71,7 @@ class Cluster:
         log_level: str = "NOTICE",
         cluster_lock: bool = True,
         fencing: bool = False,
+        storage_driver: str = "",
         members: int | None = None,
         environ: Mapping[str, str] | None = None,
         priority: bool = False,
@@ -98,6 +99,7 @@ class Cluster:
         self._log_level = log_level
         self._cluster_lock = cluster_lock
         self._fencing = fencing
+        self._storage_driver = storage_driver
         self._secure = secure
         self._remote = list(remote)
         self._priority = priority and _may_take_priority()
@@ -329,6 +331,8 @@ class Cluster:
         if self._fencing:
             python = "/usr/bin/python3" if self._is_packaged else sys.executable
             cluster += f"fence command = {python} -IS {_FENCE_PROGRAM}\n"
+        if self._storage_driver:
+            cluster += f"storage driver = {self._storage_driver}\n"
         if self._secure:
             cluster += "link security = require\n"
         return (

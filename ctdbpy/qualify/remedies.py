@@ -14,6 +14,11 @@ _GLUSTER_DATA: Final = (
     "performance.stat-prefetch off performance.open-behind off cluster.eager-lock off; and mount it with "
     "-o direct-io-mode=enable,attribute-timeout=0,entry-timeout=0 on all nodes"
 )
+_CEPH_LOST: Final = "set 'storage driver' to 'cephfs'"
+_GLUSTER_LOST: Final = (
+    "with bricks on the nodes, set 'storage driver' to 'glusterfs'; otherwise: gluster volume set VOLUME "
+    "server.tcp-user-timeout 12 server.keepalive-time 5"
+)
 _OCFS2_LOCKS: Final = (
     "with its own cluster stack (o2cb), OCFS2 has byte-range locks on each node only: use it with pacemaker "
     "and DLM (O2CB_STACK=pcmk), or use another file system"
@@ -21,7 +26,9 @@ _OCFS2_LOCKS: Final = (
 
 #: Kind of file system (mountinfo), first part of a test's name, and what to do. The first fitting row counts.
 _ROWS: Final[tuple[tuple[str, str, str], ...]] = (
-    ("fuse.glusterfs", "locks.silent", "gluster volume set VOLUME network.ping-timeout 10"),
+    ("ceph", "locks.silent", _CEPH_LOST),
+    ("fuse.ceph-fuse", "locks.silent", _CEPH_LOST),
+    ("fuse.glusterfs", "locks.silent", _GLUSTER_LOST),
     ("fuse.glusterfs", "data.mapped", ""),
     ("fuse.glusterfs", "data.", _GLUSTER_DATA),
     ("fuse.glusterfs", "names.rename", _GLUSTER_DATA),

@@ -94,6 +94,12 @@ class SimNodeHost:
         assert self._node.switch is not None
         self._node.switch.check(self._node, effect)
 
+    def release_node(self, effect: effects.ReleaseNode) -> None:
+        raise AssertionError("simulated nodes have no storage driver")
+
+    def probe_storage(self) -> None:
+        raise AssertionError("simulated nodes have no storage driver")
+
     # -- databases ------------------------------------------------------------------------------
 
     def start_job(self, job: effects.StartJob) -> None:

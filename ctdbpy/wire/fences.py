@@ -67,7 +67,7 @@ class FenceState(Structure):
     """What a fence device of node `pnn` has answered.
 
     wall_us: when. level: devices of one level are used together, levels one after the other.
-    state: `on`, `off`, or "" if the device cannot be asked or has failed; `error` then says why.
+    state: `on`, `off`, `ready`, or "" if the device cannot be asked or has failed; `error` then says why.
     """
 
     wall_us: int

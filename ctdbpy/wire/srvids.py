@@ -39,6 +39,8 @@ SRVID_LINK_KEYS: Final = 0xF4C8 << 48
 #: Our own, between daemons: zeros that fill the first segments of a link; a request to probe a path.
 SRVID_PADDING: Final = 0xF4CA << 48
 SRVID_PROBE_PATH: Final = 0xF4CB << 48
+#: Our own, from the leader: have the storage driver release this lost node.
+SRVID_RELEASE_NODE: Final = 0xF4CC << 48
 #: Our own, between the APIs of nodes: which events of the cluster do you have after this position, and those.
 SRVID_EVENTS_ASKED: Final = 0xF4D0 << 48
 SRVID_EVENTS_TOLD: Final = 0xF4D1 << 48

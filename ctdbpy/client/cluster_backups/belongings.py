@@ -147,6 +147,7 @@ def _settings(settings: Settings) -> Iterator[tuple[str, str]]:
     yield "cluster lock", lock if lock.startswith("!") else ""
     yield "nodes list", settings.nodes_list or ""
     yield "fence command", settings.fence_command or ""
+    yield "storage driver", driver if (driver := settings.storage_driver or "").startswith("/") else ""
     yield "lock debug script", str(settings.lock_debug_script or "")
     yield "event debug script", str(settings.event_debug_script or "")
 

@@ -162,6 +162,7 @@ def status(cluster: Cluster, *, settle_s: float = sight.SETTLE_S) -> ClusterStat
     links = link_states(profiles.get(connection.pnn))
     others = [each.node for each in nodes if not each.this_node and each.link not in (None, REFUSED)]
     vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
+    storage_costs = {each.get("storage_cost") for each in profiles.values()} - {""}
     return ClusterStatus(
         verdict=verdict_of(verdict.judge(seen)),
         this_node=connection.pnn,
@@ -176,6 +177,7 @@ def status(cluster: Cluster, *, settle_s: float = sight.SETTLE_S) -> ClusterStat
         notes=(
             *mixed_releases(nodes),
             *(security_notes(profiles, connection.pnn, others) if len(nodes) > 1 else ()),
+            *(sorted(storage_costs) if len(nodes) > 1 else ()),
         ),
         link_security=LinkRules(links.security.value, links.has_key),
     )

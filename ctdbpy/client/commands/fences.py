@@ -38,9 +38,10 @@ _Seen = tuple[int, FenceState, FenceTime | None]
 class FenceDevice(Answer):
     """A device that can switch off `node`, and what it says.
 
-    order: Devices are tried in this order; those with the same number are used together. state: `on`, `off`
-    or `unknown`. asked_by: The nodes that got this answer. error: Why the device does not work. seconds: How
-    long the slowest answer took. warning: Why fencing may fail although the device answers.
+    order: Devices are tried in this order; those with the same number are used together. state: `on`, `off`,
+    `ready` (the storage) or `unknown`. asked_by: The nodes that got this answer. error: Why the device does
+    not work. seconds: How long the slowest answer took. warning: Why fencing may fail although the device
+    answers.
     """
 
     node: int

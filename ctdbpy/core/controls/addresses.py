@@ -48,7 +48,8 @@ def _public_ips(components: Components, request: Request, _value: None) -> Reply
 def _fallback_ips(components: Components, _request: Request, _value: None) -> Reply:
     if components.state.lease.suspended:
         return refuse(IN_RECOVERY)
-    entries = components.addresses.fallback(may_take=components.health.was_healthy)
+    may_take = components.health.was_healthy and not components.state.storage.fault
+    entries = components.addresses.fallback(may_take=may_take)
     return Reply(data=components.addresses.table.public_ips(entries).pack())
 
 

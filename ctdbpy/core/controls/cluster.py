@@ -12,15 +12,19 @@ from ctdbpy.core.membership import members
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.records.transaction_locks import end_transactions, note_transactions
 from ctdbpy.core.requests import OK, Reply, Request, refuse
-from ctdbpy.core.state import NOBODY
+from ctdbpy.core.state import NOBODY, Freeze
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import Capability, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control, encode_reply
+from ctdbpy.wire.records import db_id_of
+from ctdbpy.wire.sites import LOCKS
 from ctdbpy.wire.structures import Uptime, VnnMap
 
 #: How long a recovery waits for the scripts of its events, because all clients wait, too. On an idle machine
 #: this is enough for scripts that have nothing to do.
 RECOVERY_WAIT_S = 0.1
+#: How long a returning node waits until it can read its clients' transaction locks. All clients wait, too.
+FREEZE_WAIT_S = 1.0
 
 
 def _pnn(components: Components, _request: Request, _value: None) -> Reply:
@@ -118,9 +122,16 @@ async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) 
     recovered = members.named(state, request.pnn, wanted) | members.presumed(state, request.pnn)
     state.membership.begin_map(wanted.generation, recovered, state.main_active())
     state.sites.members = frozenset()
+    was_left_out = state.lease.suspended and state.lease.left_out
+    if was_left_out:
+        components.storage.left_out()
     was_inactive = any(each.is_invalid for each in state.databases.values())
     # A remote node has done this at STAND_BY.
-    if not state.own.is_remote and (was_inactive or (state.lease.suspended and state.lease.left_out)):
+    if not state.own.is_remote and (was_inactive or was_left_out):
+        locks = state.databases.get(db_id_of(LOCKS))
+        if locks is not None and locks.freeze is Freeze.FREEZING:
+            # A host that was paused has only just begun to freeze its databases.
+            await components.serving.until(lambda: locks.freeze is not Freeze.FREEZING, FREEZE_WAIT_S)
         await note_transactions(state, components.jobs)
         end_transactions(state)
     return OK

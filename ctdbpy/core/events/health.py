@@ -68,6 +68,7 @@ class Health:
         self._timeouts = 0
         self._complaint = ""
         self._disk_lost = ""
+        self._storage_fault = ""
         #: Since when `monitor` has failed slowly each time, None if the last one did not.
         self._slow_since_s: float | None = None
         #: The node has been healthy at some time since its start.
@@ -107,8 +108,12 @@ class Health:
         state = self._state
         if state.runstate is RunState.STARTUP and not self._is_busy and self._due_s is None:
             self._due_s = state.now_s
-        if state.disk.lost != self._disk_lost:
-            self._disk_lost = state.disk.lost
+        if state.disk.lost != self._disk_lost or state.storage.fault != self._storage_fault:
+            self._disk_lost, self._storage_fault = state.disk.lost, state.storage.fault
+            if state.storage.fault:
+                # At once, because the leader would give this node addresses before a `monitor` ends.
+                self._interval_s = FIRST_INTERVAL_S
+                self._fail(state.storage.fault)
             if state.runstate is RunState.RUNNING and not self._is_busy:
                 self._due_s = state.now_s
         self.wake(state.now_s)
@@ -240,8 +245,8 @@ class Health:
             )
             state.log(LogLevel.WARNING, text)
             return False
-        if not result.is_good:
-            return self._fail(result.text)
+        if state.storage.fault or not result.is_good:
+            return self._fail(state.storage.fault or result.text)
         if state.disk.lost:
             return self._fail(state.disk.lost)
         state.trouble("event scripts", result.text)

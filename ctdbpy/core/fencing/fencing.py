@@ -46,6 +46,14 @@ _KIND: Final = "fence"
 _Loss = tuple[int, float | None]
 
 
+def is_unaccounted(state: State, pnn: int) -> bool:
+    """True if this other node has no link, and has not said that it has stopped."""
+    node = state.peer(pnn)
+    if pnn == state.pnn or node is None or node.flags & NodeFlag.DELETED or node.is_connected:
+        return False
+    return state.hearing.peers.get(pnn) not in _HARMLESS
+
+
 class Fencing:
     """Decides which nodes are lost, and has them fenced."""
 
@@ -126,7 +134,7 @@ class Fencing:
 
     def done(self, fenced: Fenced) -> None:
         """A fence device has been used for a node."""
-        if fenced.error or not self._is_heard(fenced.pnn):
+        if fenced.error or fenced.keeps_running or not self._is_heard(fenced.pnn):
             self._end(fenced)
         else:
             self._runner.spawn(f"doubt that node {fenced.pnn} is off", self._doubt(fenced))
@@ -187,13 +195,7 @@ class Fencing:
         self._waited_for = ()
 
     def _is_lost(self, pnn: int) -> bool:
-        state = self._state
-        node = state.peer(pnn)
-        if pnn == state.pnn or node is None or node.flags & NodeFlag.DELETED or self._is_here(pnn):
-            return False
-        if state.hearing.peers.get(pnn) in _HARMLESS:
-            return False
-        return self._fenced.get(pnn) != self._loss(pnn)
+        return is_unaccounted(self._state, pnn) and self._fenced.get(pnn) != self._loss(pnn)
 
     async def _may_give_up(self, pnn: int, loss: _Loss) -> bool:
         """Ask the other nodes about a lost one. True if they hear it, and it has not given up yet."""
@@ -234,7 +236,7 @@ class Fencing:
         if failed != loss or not attempt:
             attempt = 0
             self._tell(LogLevel.NOTICE, pnn, "is lost, and may still run: it is fenced before the recovery")
-        state.emit(Fence(pnn, state.nodes[pnn].address, attempt))
+        state.emit(Fence(pnn, state.nodes[pnn].address, attempt, state.storage.peers.get(pnn, ())))
 
     async def _doubt(self, fenced: Fenced) -> None:
         """A device says that a node is off, but its heartbeats still arrive: wait until they stop."""

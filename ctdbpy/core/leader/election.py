@@ -39,6 +39,7 @@ SHORT_WAIT_S: Final = 0.2
 UNHEARD_S: Final = 1.0
 #: How long a winner waits for an answer of a cluster lock that it can do without. An error should come first.
 OPTIONAL_LOCK_S: Final = 0.75
+BLOCKED_LOCK_S: Final = 0.05
 
 #: A claim has no field for "I cannot lead". Such a node sends a priority time that loses to any other.
 NEVER: Final = Timeval(0x7FFFFFFF, 0)
@@ -281,7 +282,9 @@ class Election:
         if winner not in (NOBODY, state.pnn):
             self._enter(Role.AWAITING_WINNER, UNHEARD_S, winner)
         elif winner == state.pnn and state.can_lead() and state.policy.is_elected_by(voters):
-            self._enter(Role.ACQUIRING_LOCK, OPTIONAL_LOCK_S)
+            # The file system answers only after a leader has had the lost node released.
+            is_blocked = state.config.has_storage_driver and state.absent_rival() is not None
+            self._enter(Role.ACQUIRING_LOCK, BLOCKED_LOCK_S if is_blocked else OPTIONAL_LOCK_S)
         else:
             self._enter(Role.LEADERLESS, SHORT_WAIT_S if state.can_lead() else state.config.leader_timeout_s)
 

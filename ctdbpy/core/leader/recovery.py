@@ -12,6 +12,7 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
+from ctdbpy.core.fencing.storage import Storage
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.agreeing import Agreeing
 from ctdbpy.core.leader.continuity import Continuity
@@ -60,6 +61,7 @@ class Recovery:
         histories: Histories,
         stale: StaleCopies,
         continuity: Continuity,
+        storage: Storage,
     ) -> None:
         self._state = state
         self._runner = runner
@@ -74,6 +76,7 @@ class Recovery:
         self._histories = histories
         self.stale = stale
         self._continuity = continuity
+        self._storage = storage
         #: Nodes that have asked for another recovery since this one sent its map.
         self._wanting: set[int] = set()
 
@@ -138,6 +141,8 @@ class Recovery:
             if lost := self._fencing.lost(state.membership.may_serve):
                 # A stopped or banned node was lost before it reported that its databases are frozen.
                 raise Failed(f"nodes {list(lost)} were lost during the recovery, and may still run")
+            # Before the freeze: a program may hold a record while it waits for the file system.
+            await self._storage.release_lost(nodes)
             await self._databases(rebuild, nodes, generation)
             await self._agreeing.change(rebuild, nodes)
             # A node refuses this if it wants another recovery or has lost its lease. Neither is its fault.

@@ -40,6 +40,8 @@ def own_profile(state: State) -> Profile:
         "term": state.leadership.term.text if state.leadership.term else "",
         "lmaster": "" if state.capabilities & Capability.LMASTER else "no",
         "shut_out": " ".join(map(str, (generation, *sorted(shut_out)))) if shut_out else "",
+        "storage": " ".join(state.storage.addresses),
+        "storage_cost": state.storage.cost,
     }
     return Profile.of(
         state.pnn,
@@ -91,7 +93,7 @@ class NodeProfiles:
             *(state.agreement, state.wanted, state.agreement_waits, state.is_leader, state.leadership.term),
             *(state.lock.view, state.lock.doubt, state.lock.disk, state.failing, state.unfit),
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
-            state.holding,
+            *(state.holding, state.storage.addresses, state.storage.cost),
         )
         if facts != self._facts:
             self._facts = facts

@@ -32,7 +32,7 @@ class Stack:
 
     Making the object downloads and builds what is missing (`images.prepare`). As a context manager, the NAS
     serves inside the block. `flavour`, `tunables` and `fencing` are those of `Cluster`. With ctdbpyd the
-    links between nodes use TLS, as after `ctdbctl cluster init`.
+    links between nodes use TLS and the file system has its storage driver, as after `ctdbctl cluster init`.
     """
 
     def __init__(
@@ -74,6 +74,7 @@ class Stack:
             public_addresses=[f"{address}/24" for address in self.addresses],
             tunables=tunables,
             fencing=fencing,
+            storage_driver=kind.driver if flavour == "ctdbpy" else "",
             priority=True,
             secure=flavour == "ctdbpy",
         )

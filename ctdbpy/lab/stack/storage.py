@@ -6,6 +6,7 @@ Their traffic uses the private network. Their daemons and mounts end with their 
 
 from __future__ import annotations
 
+import shutil
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
@@ -25,12 +26,16 @@ GLUSTER_COHERENT: Final = {
 }
 GLUSTER_MOUNT: Final = "direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,acl"
 _REPLICAS: Final = 3
+#: One file has the keys of all daemons and users. `client.ctdbpy` has the rights that docs/storage.md names.
+_CEPH_KEYS: Final = "/etc/ceph/keyring"
 
 
 class Storage(ABC):
     """A file system for the nodes of one lab. The class says what that lab needs."""
 
     title: ClassVar[str]
+    #: The setting `storage driver` for it.
+    driver: ClassVar[str] = ""
     packages: ClassVar[Sequence[str]] = ()
     servers: ClassVar[Sequence[str]] = ()
     cluster: ClassVar[ClusterMount] = "empty"
@@ -88,6 +93,7 @@ class CephFs(Storage):
     """
 
     title = "CephFS"
+    driver = "cephfs user=ctdbpy"
     packages = ("ceph-fuse", "ceph-mon", "ceph-osd", "ceph-mds", "ceph-common")
     servers = ("ceph",)
 
@@ -98,7 +104,7 @@ class CephFs(Storage):
             "fsid": cluster_id,
             "mon host": f"v2:{address}:3300",
             "public network": f"{address}/24",
-            **{f"auth {each} required": "none" for each in ("cluster", "service", "client")},
+            "keyring": _CEPH_KEYS,
             "osd objectstore": "memstore",
             "memstore device bytes": 4 << 30,
             "osd pool default size": 1,
@@ -111,6 +117,12 @@ class CephFs(Storage):
             "ceph",
             f"""
             mkdir -p /run/ceph /var/log/ceph /var/lib/ceph/mon/ceph-a /var/lib/ceph/osd/ceph-0
+            key() {{ ceph-authtool {_CEPH_KEYS} --gen-key --name "$@"; }}
+            key mon. --create-keyring --cap mon 'allow *'
+            for name in client.admin osd.0 mds.a; do
+                key $name --cap mon 'allow *' --cap osd 'allow *' --cap mds 'allow *'
+            done
+            key client.ctdbpy --cap mds 'allow *' --cap mon 'allow r, allow command "osd blocklist"'
             monmaptool --create --fsid {cluster_id} --addv a '[v2:{address}:3300]' /tmp/monmap
             ceph-mon --id a --mkfs --monmap /tmp/monmap
             ceph-mon --id a
@@ -123,6 +135,8 @@ class CephFs(Storage):
             ceph-mds --id a
             """,
         )
+        for host in self._lab.nodes:
+            shutil.copy(self._lab.path("ceph", _CEPH_KEYS), self._lab.path(host, _CEPH_KEYS))
         self.wait_healthy()
 
     def mount(self, host: str) -> None:
@@ -145,6 +159,7 @@ class Gluster(Storage):
     """A replicated GlusterFS volume with a brick on each of the first three nodes."""
 
     title = "GlusterFS"
+    driver = "glusterfs"
     packages = ("glusterfs-server",)
 
     @property

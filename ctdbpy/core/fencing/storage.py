@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Has the cluster file system release lost nodes, and keeps a released node from serving on a dead mount.
+
+The leader decides, when all members have taken a map without the node: it has a quorum then, and the node's
+lease has ended. A driver whose release also stops the node's writes is a fence device, too (`fencing`).
+
+Source: docs/decisions/029.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from ctdbpy.core.effects import ProbeStorage, ReleaseNode
+from ctdbpy.core.fencing.fencing import is_unaccounted
+from ctdbpy.core.fencing.third_nodes import ThirdNodes
+from ctdbpy.core.inputs import DiskSight, StoragePrepared, StorageProbed
+from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.state import State
+from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.srvids import SRVID_RELEASE_NODE
+
+#: The mounts are probed at this interval, and sooner while this node may have been released.
+INTERVAL_S: Final = 5.0
+RETRY_S: Final = 1.0
+#: A release that the leader has given up may still happen, up to this time after this node's suspension.
+DOUBT_S: Final = 10.0
+UNPROVEN: Final = "the other nodes went on without this one, and its file system has not answered since"
+
+
+class Storage:
+    """Keeps `state.storage`."""
+
+    def __init__(self, state: State, runner: Runner, third_nodes: ThirdNodes) -> None:
+        self._state = state
+        self._runner = runner
+        self._third_nodes = third_nodes
+        self._profile_changes = 0
+        self._doubt_until_s = 0.0
+        #: The mounts that worked at each of the last two probes before the doubt. Other mounts do not count.
+        self._worked: tuple[set[str], set[str]] = (set(), set())
+        self._probe: Promise[StorageProbed] = Promise()
+        #: Done if this node was left out since the last probe began.
+        self._left_out: Promise[None] = Promise()
+
+    def begin(self) -> None:
+        """Listen to the leader, and probe this host's mounts."""
+        if self._state.config.has_storage_driver:
+            self._state.listen(SRVID_RELEASE_NODE, self._heard)
+            self._runner.spawn("probe the storage", self._probe_regularly())
+
+    def settle(self) -> None:
+        """Note a suspension; and the addresses of other nodes, because a profile is dropped with its link."""
+        state = self._state
+        if state.lease.suspended:
+            self._doubt_until_s = state.now_s + DOUBT_S
+        if self._profile_changes != state.profile_changes:
+            self._profile_changes = state.profile_changes
+            for pnn, profile in state.profiles.items():
+                if addresses := profile.get("storage").split():
+                    state.storage.peers[pnn] = tuple(addresses)
+
+    def prepared(self, prepared: StoragePrepared) -> None:
+        """The driver's state has changed."""
+        state = self._state
+        state.storage.addresses, state.storage.cost = prepared.addresses, prepared.cost
+        text = f"the storage driver could not release a lost node: {prepared.error}"
+        state.trouble("storage driver", text if prepared.error else "")
+
+    # -- other nodes --------------------------------------------------------------------------------
+
+    async def release_lost(self, members: Collection[int]) -> None:
+        """As leader, when these nodes have taken the new map. It does not wait for the file system."""
+        state = self._state
+        if not (state.config.has_storage_driver and state.policy.uses_leases):
+            return
+        for pnn in sorted(state.membership.may_serve):
+            # A node that others hear gives up by itself, and can still answer the file system.
+            if self._is_lost(pnn) and not await self._third_nodes.ask(pnn):
+                for member in members:
+                    state.send_message(member, SRVID_RELEASE_NODE, U32.pack(pnn))
+
+    def _heard(self, source: int, data: bytes) -> None:
+        state = self._state
+        if source != state.leader or len(data) != U32.size or not state.has_majority:
+            return
+        if self._is_lost(pnn := U32.unpack(data)):
+            addresses = state.storage.peers.get(pnn, ())
+            state.emit(ReleaseNode(pnn, state.nodes[pnn].address, addresses, state.is_leader))
+
+    def _is_lost(self, pnn: int) -> bool:
+        state = self._state
+        return is_unaccounted(state, pnn) and state.disk.peers.get(pnn) not in (
+            DiskSight.STILL,
+            DiskSight.GONE,
+        )
+
+    # -- this node ----------------------------------------------------------------------------------
+
+    def left_out(self) -> None:
+        """The other nodes may have released this one. It is unhealthy until a new probe succeeds."""
+        state = self._state
+        if state.config.has_storage_driver:
+            state.storage.fault = state.storage.fault or UNPROVEN
+            self._left_out.resolve(None)
+
+    def probed(self, probed: StorageProbed) -> None:
+        """The mounts have answered."""
+        self._probe.resolve(probed)
+
+    async def _probe_regularly(self) -> None:
+        state = self._state
+        while True:
+            self._probe, self._left_out = Promise(), Promise()
+            state.emit(ProbeStorage())
+            mounts = (await self._probe).mounts
+            is_in_doubt = bool(state.storage.fault) or state.now_s < self._doubt_until_s
+            if mounts is not None and not self._left_out.done:
+                working = {place for place, error in mounts if error == ""}
+                if is_in_doubt:
+                    self._worked[1].update(working)
+                    state.storage.fault = self._fault_of(dict(mounts))
+                else:
+                    self._worked = (self._worked[1], working)
+            await self._runner.limit(self._left_out, RETRY_S if is_in_doubt else INTERVAL_S, None)
+
+    def _fault_of(self, mounts: Mapping[str, str | None]) -> str:
+        needed = sorted(self._worked[0] | self._worked[1])
+        errors = [mounts.get(place, f"'{place}' is not mounted any more; mount it again") for place in needed]
+        return next(filter(None, errors), self._state.storage.fault if None in errors else "")

@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The storage driver for other file systems: a program of the administrator."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Sequence
+
+from ctdbpy.errors import HostError
+
+
+class Program:
+    """Runs `PROGRAM ARGUMENTS release PNN ADDRESS`."""
+
+    def __init__(self, argv: Sequence[str]) -> None:
+        self._argv = argv
+
+    def prepare(self) -> list[str]:
+        if not os.access(self._argv[0], os.X_OK):
+            raise HostError(f"'{self._argv[0]}' is missing or not executable")
+        return []
+
+    def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
+        output_of([*self._argv, "release", str(pnn), private])
+        return f"'{self._argv[0]}' has succeeded"
+
+    def probe(self) -> dict[str, str | None]:
+        """Only the checks of the event scripts can tell."""
+        return {}
+
+
+def output_of(argv: Sequence[str]) -> str:
+    """Run a program. Raises HostError with its last line if it fails."""
+    try:
+        ended = subprocess.run(
+            argv, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
+        )
+    except OSError as error:
+        raise HostError(f"cannot start '{argv[0]}': {error.strerror}") from None
+    if ended.returncode:
+        last = (ended.stderr.strip() or ended.stdout.strip()).splitlines()[-1:]
+        raise HostError(": ".join([f"'{argv[0]}' ended with status {ended.returncode}", *last]))
+    return ended.stdout

@@ -1,0 +1,150 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""CephFS and GlusterFS release a lost node when the cluster tells them, and lose no data by that.
+
+The file systems' own timeouts are longer than any test here, so only the storage driver can free a lock.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.stack import Stack, StackSpec
+from ctdbpy.qualify.remedies import remedy
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+
+LIMIT_S = 120
+_SPECS = {"cephfs": StackSpec(3, "4.25", "cephfs"), "gluster": StackSpec(3, "4.22", "gluster")}
+_NO_TIMEOUTS = {
+    "cephfs": "ceph fs set nas session_timeout 3000; ceph fs set nas session_autoclose 3000",
+    "gluster": "gluster --mode=script volume set nas network.ping-timeout 1000 server.tcp-user-timeout 1000 "
+    "server.keepalive-time 1000 client.keepalive-time 1000",
+}
+_LOCKED = """
+import fcntl, os, sys
+fd = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT)
+fcntl.lockf(fd, fcntl.LOCK_EX)
+"""
+_WRITE_OLD = """
+os.pwrite(fd, b"old", 0)
+print("writing", flush=True)
+while not os.path.exists("/run/stop"):
+    os.pwrite(fd, b"old", 0)
+    os.fsync(fd)
+"""
+_WRITE_NEW = 'os.pwrite(fd, b"new", 0); os.fsync(fd)'
+
+
+@contextmanager
+def nas(fs):
+    with Stack(_SPECS[fs], "ctdbpy", tunables={"PauseTolerance": 2}) as stack:
+        stack.lab.shell("n0", _NO_TIMEOUTS[fs])
+        stack.lab.wait_for("n0", "ctdbctl status --check")
+        try:
+            yield stack
+        finally:
+            for host in stack.lab.nodes:
+                print(f"--- {host} said:\n{stack.cluster.log(host).read_text()[-8000:]}")
+
+
+def keep_writing(lab, host, path):
+    """Start a program that holds a lock on the file, and writes "old" until an error or /run/stop."""
+    log = lab.path(host, "/var/log/writer")
+    log.write_text("")
+    lab.path(host, "/run/stop").unlink(missing_ok=True)
+    writer = lab.spawn(host, ["python3", "-c", _LOCKED + _WRITE_OLD, path], log)
+    assert wait_until("it writes", log.read_text, timeout_s=LIMIT_S).startswith("writing")
+    return writer
+
+
+def take_over(lab, host, path):
+    began_s = time.monotonic()
+    lab.run(host, ["python3", "-c", _LOCKED + _WRITE_NEW, path], timeout_s=LIMIT_S)
+    print(f"{host} has taken over after {time.monotonic() - began_s:.1f} s")
+
+
+def releases(stack):
+    return sum(
+        stack.cluster.log(host).read_text().count("has released lost node") for host in stack.lab.nodes
+    )
+
+
+@pytest.mark.parametrize("fs", _SPECS)
+def test_a_node_is_released_when_it_loses_power_but_not_when_its_daemon_ends(fs):
+    with nas(fs) as stack:
+        lab, cluster = stack.lab, stack.cluster
+        cluster.stop("n2")
+        cluster.tool("n0", "recover")
+        cluster.start("n2")
+        cluster.wait_healthy()
+        assert not releases(stack)
+
+        leader = cluster.leader("n0")
+        heir = next(host for host in lab.nodes if host != leader)
+        keep_writing(lab, leader, "/cluster/file")
+        lab.power_off(leader)
+        take_over(lab, heir, "/cluster/file")
+        stack.boot(leader)
+        stack.wait_serving()
+        assert releases(stack)
+        assert lab.shell(leader, "cat /cluster/file") == "new"
+
+
+def test_with_the_advised_settings_bricks_on_other_hosts_free_a_dead_nodes_locks():
+    with Stack(StackSpec(3, "4.22", "gluster-servers"), "ctdbpy") as stack:
+        lab = stack.lab
+        advised = remedy(["fuse.glusterfs"], "locks.silent").partition("otherwise: ")[2]
+        lab.shell("fs0", _NO_TIMEOUTS["gluster"])
+        lab.shell("fs0", advised.replace("VOLUME", "nas"))
+        lab.wait_for("n0", "ctdbctl status --check")
+        # The settings hold for new connections.
+        lab.shell("n2", "mkdir /run/new; mount -t glusterfs fs0:/nas /run/new")
+        keep_writing(lab, "n2", "/run/new/file")
+        lab.power_off("n2")
+        take_over(lab, "n0", "/cluster/file")
+        assert lab.shell("n1", "cat /cluster/file") == "new"
+
+
+def test_on_cephfs_a_thawed_node_never_writes_over_newer_data_and_serves_only_with_a_new_mount():
+    with nas("cephfs") as stack:
+        lab, cluster = stack.lab, stack.cluster
+        for number in range(20):
+            paused, heir, path = lab.nodes[number % 3], lab.nodes[(number + 1) % 3], f"/cluster/{number}"
+            writer = keep_writing(lab, paused, path)
+            lab.freeze(paused)
+            take_over(lab, heir, path)
+            lab.wait_for(heir, "ctdb status | grep -x Size:2")
+            lab.thaw(paused)
+            assert writer.wait(timeout_s=LIMIT_S) == 1, "its write is refused"
+            lab.wait_for(paused, "ctdb unban; ctdbctl why | grep 'probably evicted'")
+            assert not stack.holders()[paused]
+            lab.shell(paused, "umount -l /cluster; ceph-fuse /cluster")
+            lab.wait_for(paused, "ctdb unban; ctdb nodestatus all")
+            # The new mount has nothing cached.
+            assert lab.shell(paused, f"cat {path}") == "new"
+        cluster.wait_healthy()
+
+
+def test_on_glusterfs_a_node_that_lives_and_writes_causes_no_split_brain():
+    with nas("gluster") as stack:
+        lab = stack.lab
+        for number in range(6):
+            lost, heir = lab.nodes[number % 3], lab.nodes[(number + 1) % 3]
+            writer = keep_writing(lab, lost, "/cluster/file")
+            if number % 2:
+                lab.freeze(lost)
+            else:
+                lab.cut(lost, "private", manner="silent")
+            take_over(lab, heir, "/cluster/file")
+            (lab.thaw if number % 2 else lab.mend)(lost)
+            lab.wait_for(lost, "ctdb unban; ctdb nodestatus all")
+            lab.path(lost, "/run/stop").touch()
+            writer.wait(timeout_s=LIMIT_S)
+            stack.storage.wait_healthy()
+            assert len({lab.shell(host, "cat /var/local/brick/file") for host in lab.nodes}) == 1
+        lab.shell("n0", "gluster --mode=script volume set nas cluster.quorum-type none")
+        lab.wait_for("n0", "ctdbctl status | grep 'risks a split brain'")

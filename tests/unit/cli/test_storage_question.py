@@ -1,0 +1,30 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`cluster init` proposes the storage driver for the mounted file system, and sets none unasked."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+import pytest
+
+from ctdbpy.cli import cluster_questions
+from ctdbpy.cli.cluster_questions import Given, Questions
+from ctdbpy.cli.new_cluster import cluster_file
+from ctdbpy.cli.session import Session
+from ctdbpy.config.cluster_writer import cluster_text
+from tests.unit.cli.test_new_cluster import TWO, host
+
+
+@pytest.mark.parametrize(
+    ("is_terminal", "given", "driver"), [(True, None, "cephfs"), (False, None, ""), (False, "none", "none")]
+)
+def test_a_driver_is_set_by_an_answer_or_by_the_option(monkeypatch, is_terminal, given, driver):
+    monkeypatch.setattr(cluster_questions, "fitting_driver", lambda: "cephfs")
+    monkeypatch.setattr(click, "prompt", lambda _question, default, err: default)
+    for stream in (sys.stdin, sys.stderr):
+        monkeypatch.setattr(stream, "isatty", lambda: is_terminal)
+    reports = [host(1), host(2)]
+    answers = Questions(Session(), reports[0], Given(storage_driver=given)).answers(TWO, reports)
+    text = cluster_text(cluster_file(TWO, reports, answers))
+    assert (f"storage driver: {driver}" in text) is bool(driver)

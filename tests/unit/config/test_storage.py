@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The setting `storage driver`, and what a failover costs without it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from ctdbpy.config.fence_devices import Kind
+from ctdbpy.config.fences import command_fences, unusable_fencing
+from ctdbpy.config.nodes import NodeAddress
+from ctdbpy.config.settings import Settings
+from ctdbpy.config.storage import failover_cost, read_storage_driver
+from ctdbpy.config.values import Context, Invalid, Quorum
+
+_CONTEXT = Context(Path("/etc/ctdb"), print)
+_NODES = [NodeAddress(pnn, f"10.0.0.{pnn + 1}") for pnn in range(2)]
+
+
+@pytest.mark.parametrize(
+    ("text", "read"),
+    [
+        ("GlusterFS", "glusterfs"),
+        ("CephFS   User=Nas\tfs=a", "cephfs user=Nas fs=a"),
+        ("None", "none"),
+        ("/bin/true -X", "/bin/true -X"),
+    ],
+)
+def test_case_and_blanks_do_not_matter(text, read):
+    assert read_storage_driver(text, _CONTEXT) == read
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("gpfs", "full path of a program"),
+        ("glusterfs fs=a", "no options"),
+        ("cephfs user", "user=VALUE"),
+        ("cephfs fs=a fs=b", "at most once"),
+        ("/no/such/program", "not there"),
+    ],
+)
+def test_a_wrong_value_is_explained(text, why):
+    with pytest.raises(Invalid, match=why):
+        read_storage_driver(text, _CONTEXT)
+
+
+@pytest.mark.parametrize(
+    ("driver", "command", "kinds"),
+    [
+        ("cephfs fs=a", None, {Kind.STORAGE}),
+        ("cephfs", "/bin/true", {Kind.COMMAND}),
+        ("glusterfs", None, set()),
+        ("/bin/true", None, set()),
+    ],
+)
+def test_only_cephfs_fences_and_each_driver_needs_a_quorum(driver, command, kinds):
+    settings = Settings(storage_driver=driver, fence_command=command)
+    assert {levels[0][0].kind for _pnn, levels in command_fences(settings, _NODES)} == kinds
+    assert unusable_fencing(settings, _NODES, Quorum.NONE) == "storage driver"
+    assert not unusable_fencing(settings, _NODES, Quorum.LOCK)
+
+
+@pytest.mark.parametrize(
+    ("kind", "setting", "lock", "said"),
+    [
+        ("ceph", None, "", "(60 s by default); set 'storage driver' to 'cephfs'"),
+        ("fuse.glusterfs", None, "", "(42 s by default); set 'storage driver' to 'glusterfs'"),
+        ("ceph", "cephfs", "/cluster/lock", "such as the RADOS lock"),
+        ("ceph", "cephfs", "!/usr/libexec/ctdb/ctdb_mutex_ceph_rados_helper", ""),
+        ("ceph", "cephfs", "", ""),
+        ("ceph", "none", "/cluster/lock", ""),
+        ("ocfs2", None, "", ""),
+    ],
+)
+def test_the_cost_of_a_failover_is_named_until_it_is_gone_or_accepted(tmp_path, kind, setting, lock, said):
+    table = tmp_path / "mountinfo"
+    table.write_text(f"1 0 8:1 / / rw - ext4 /dev/sda rw\n2 1 0:9 / /cluster rw - {kind} nas rw\n")
+    cost = failover_cost(setting, lock, table)
+    assert said in cost
+    assert bool(cost) == bool(said)
