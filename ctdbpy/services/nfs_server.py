@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar, Final
 
+from ctdbpy.config import mounts
 from ctdbpy.errors import ServiceError
 from ctdbpy.services import commands, leaving, managers, oncrpc, shares
 from ctdbpy.services.event import Event
@@ -428,6 +429,9 @@ class Kernel(Server):
         self._mountd = Daemon(("nfs-mountd",), ("rpc.mountd", "--port", str(mount_port)), "rpc.mountd")
 
     def start_nfs(self) -> None:
+        # These settings exist only with the module. If lockd is built into the kernel, modprobe may fail.
+        with suppress(ServiceError):
+            commands.run(["modprobe", "lockd"], timeout_s=_COMMAND_LIMIT_S)
         ports = [f"fs.nfs.{name}={self.lock_port}" for name in ("nlm_tcpport", "nlm_udpport")]
         commands.run(["sysctl", "-q", "-w", *ports], timeout_s=_COMMAND_LIMIT_S)
         if not managers.is_systemd(self.event):
@@ -445,6 +449,15 @@ class Kernel(Server):
 
     def begin_grace(self, address: str) -> None:
         self._restart_nfs()
+
+    def complaints(self) -> list[str]:
+        # lockd opens its ports and begins a grace period only for its first user (fs/lockd/svc.c).
+        return [
+            f"the NFSv3 mount '{mount.place}' keeps lockd running, which then begins no grace period and "
+            "ignores CTDB_NFS_LOCK_PORT: mount it with 'nolock' or by NFSv4"
+            for mount in mounts.mounts_of("nfs")
+            if "nolock" not in mount.options.split(",")
+        ]
 
     def check_grace(self) -> None:
         """Nothing to check: the server begins a grace period by itself when it starts."""

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.config import mounts
 from ctdbpy.config.nfs_checks import Check
 from ctdbpy.errors import ServiceError
 from ctdbpy.services import nfs_checks, oncrpc
@@ -33,7 +34,7 @@ class Nfs(Stand):
         self.records = directory / "records"
         self.configure("NFS_CORE_PARAM { Protocols = 3; }")
         (self.base / "public_addresses").write_text(f"{ADDRESS}/24 eth9\n")
-        for name in ("nft", "conntrack", "exportfs", "rpc.nfsd"):
+        for name in ("nft", "conntrack", "exportfs", "rpc.nfsd", "modprobe"):
             self.program(name, "")
         self.program("dbus-send", "echo boolean true")
         self.program("ganesha.nfsd", "echo NFS-Ganesha Release = V4.3")
@@ -102,12 +103,22 @@ def test_startup_restarts_everything_and_clears_statds_list_of_clients(nfs: Nfs)
 
 
 def test_the_kernels_server_gets_its_ports_before_it_starts(nfs: Nfs) -> None:
+    nfs.program("modprobe", "exit 1")  # As with a kernel without modules.
     well(nfs.event("startup", CTDB_NFS_SERVER="kernel", CTDB_NFS_LOCK_PORT="4001"))
     calls = [call for call in nfs.calls() if "is-active" not in call]
-    assert calls[-2:] == [
+    assert calls[-3:] == [
+        "modprobe lockd",
         "sysctl -q -w fs.nfs.nlm_tcpport=4001 fs.nfs.nlm_udpport=4001",
         "systemctl start nfs-kernel-server",
     ]
+
+
+def test_a_mount_that_keeps_lockd_running_is_reported(nfs: Nfs, monkeypatch: pytest.MonkeyPatch) -> None:
+    rows = (("/a", "nfs", "vers=3"), ("/b", "nfs", "vers=3,nolock"), ("/c", "nfs4", "vers=4.2"))
+    table = {place: mounts.Mount(place, kind, "host:/", "/", options) for place, kind, options in rows}
+    monkeypatch.setattr(mounts, "table", lambda _file: table)
+    (complaint,) = Kernel(Event("check", (), nfs.base, nfs.state, {})).complaints()
+    assert complaint.startswith("the NFSv3 mount '/a' keeps lockd running")
 
 
 def test_a_port_mapper_that_does_not_run_is_started(nfs: Nfs) -> None:
