@@ -3,10 +3,9 @@
 
 An NFSv4 client may claim its locks only from a server that knows the client from before. NFS-Ganesha keeps a
 directory for each of its clients, named after the client. To take over clients of another server, it reads
-such directories below RecoveryRoot/WORD/RecoveryDir when it gets `5:WORD` over D-Bus. Upstream's recipes use
-an address as WORD.
+such directories below RecoveryRoot/WORD/RecoveryDir when it gets `5:WORD` over D-Bus.
 
-Source: nfs-ganesha 4.3, ganesha-core-config(8) and src/SAL/recovery/recovery_fs.c.
+Source: nfs-ganesha 4.3 and 6.2, ganesha-core-config(8) and src/SAL/recovery/.
 """
 
 from __future__ import annotations
@@ -21,8 +20,9 @@ from typing import Final
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.shares import Share
 
-#: WORD for the clients of other nodes. It is not an address, so NFS-Ganesha releases no NFSv3 locks for it.
-WORD: Final = "ctdb"
+#: WORD for the clients of other nodes. New releases accept only an address, and all release the NFSv3 locks
+#: that were taken at it. So this is the IPv4 dummy address, which no host has.
+WORD: Final = "192.0.0.8"
 #: A `%dir` often has a file for each export, and a server can have 65535 exports.
 _INCLUDES_MAX: Final = 100_000
 _NAME_BYTES_MAX: Final = 4096
@@ -81,22 +81,28 @@ class GaneshaConfiguration:
 
     @property
     def recovers(self) -> bool:
-        """Whether it can take over NFSv4 clients of other servers from files.
+        """Whether it can take over NFSv4 clients of other servers from the directories of `offer`."""
+        return self.speaks_4 and self._backend == "fs" and not self.is_on("RecoveryBackendIPBased")
 
-        With RADOS it does that by itself.
-        """
-        return self.speaks_4 and self._backend == "fs"
+    def is_on(self, name: str) -> bool:
+        """Whether a boolean parameter is set to true."""
+        return self.value(name).lower() in ("true", "yes", "on")
 
     def complaints(self) -> list[str]:
-        """Settings that make NFSv4 clients lose their locks when an address moves, each with its repair."""
-        backend = self.value("RecoveryBackend", "fs").lower()
-        if not self.speaks_4 or backend.startswith("rados"):
-            return []
+        """Settings that make clients lose their locks when an address moves, each with its repair."""
+        found = self._complaints_4() if self.speaks_4 else []
+        if self.is_on("Graceless"):
+            found.append("clients cannot reclaim their locks without a grace period: set 'Graceless = false'")
+        return found
+
+    def _complaints_4(self) -> list[str]:
         found = []
-        if not self.recovers:
+        if self._backend != "fs":
             found.append(
-                f"with RecoveryBackend = {backend} no clients are taken over: set 'RecoveryBackend = fs'"
+                f"with RecoveryBackend = {self._backend} no clients are taken over: set 'RecoveryBackend = fs'"
             )
+        elif not self.recovers:
+            found.append("records by address are not passed on: set 'RecoveryBackendIPBased = false'")
         if not self.value("Server_Scope"):
             found.append(
                 "clients take the nodes for unrelated servers: set the same 'Server_Scope = \"NAME\"' "
@@ -124,10 +130,10 @@ class GaneshaConfiguration:
                 found |= _leaves(self.records, top)
         return found
 
-    def offer(self, clients: Iterable[str]) -> None:
+    def offer(self, clients: Iterable[str], *, with_marker: bool = False) -> None:
         """Create directories for clients of other nodes where NFS-Ganesha looks for them.
 
-        Raises ServiceError.
+        with_marker: add the file that says that a client has completed its last reclaim. Raises ServiceError.
         """
         place = self._root / WORD / self._directory
         try:
@@ -136,6 +142,8 @@ class GaneshaConfiguration:
             for client in clients:
                 if _is_name(client):
                     (place / client).mkdir(parents=True, exist_ok=True)
+                    if with_marker:
+                        (place / client / "reclaim_complete").touch()
         except OSError as error:
             raise ServiceError(
                 f"cannot list clients for NFS-Ganesha in '{place}': {error.strerror}"
@@ -164,7 +172,7 @@ class GaneshaConfiguration:
 
         def included(found: re.Match[str]) -> str:
             named = path.parent / found[2]
-            files = [named] if found[1] == "include" else sorted(filter(Path.is_file, named.glob("*")))
+            files = [named] if found[1] == "include" else _files(named)
             return "\n".join(self._include(file, (*outer, os.path.realpath(path))) for file in files)
 
         return _INCLUDE.sub(included, _COMMENT.sub(r"\1", text))
@@ -188,6 +196,12 @@ def names_from(clients: Iterable[str], addresses: set[str]) -> list[str]:
             name = rest.partition(":")[2].removesuffix(")")
             found.append(_from_hexadecimal(name) if name.startswith("0x") else name)
     return [name for name in found if name]
+
+
+def _files(named: Path) -> list[Path]:
+    """The files of a `%dir`, whose last part may be a pattern. NFS-Ganesha skips symbolic links."""
+    found = named.parent.glob(named.name) if set(named.name) & set("*?[") else named.glob("*")
+    return sorted(file for file in found if file.is_file() and not file.is_symlink())
 
 
 def _values(text: str, name: str, value: str = _VALUE) -> list[str]:

@@ -152,7 +152,11 @@ def _let_go(event: Event, server: Server, address: str) -> None:
     if not _has_begun(event, server):
         _begin_grace(event, server)
     try:
-        server.let_go_4(address)
+        released = server.let_go_4(address)
+        if released and server.releases_by_address and is_forwarding(event):
+            from ctdbpy.services import nlm
+
+            nlm.end_epoch(event)
     except ServiceError as error:
         event.warnings.append(f"{error}: NFSv4 clients of '{address}' may lose their locks")
     if is_forwarding(event):

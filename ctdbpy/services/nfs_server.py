@@ -11,6 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import ClassVar, Final
 
@@ -30,8 +31,8 @@ _COMMAND_LIMIT_S: Final = 10.0
 _DBUS_LIMIT_S: Final = 3.0
 _RPC_LIMIT_S: Final = 2.0
 _BUS_NAME: Final = "org.ganesha.nfsd"
-#: NFS-Ganesha's numbers for the reason of a grace period. _LET_GO comes with a part of a client's name,
-#: _TAKE_OVER with an address.
+#: NFS-Ganesha's numbers for the reason of a grace period. _LET_GO comes with a part of a client's name, or
+#: in new releases with an address. _TAKE_OVER comes with an address.
 _LET_GO: Final = 2
 _TAKE_OVER: Final = 5
 _ONE_BY_ONE_MAX: Final = 50
@@ -189,8 +190,16 @@ class Server(ABC):
         return []
 
     @abstractmethod
-    def let_go_4(self, address: str) -> None:
-        """Release what NFSv4 clients hold through an address that leaves: its next node grants it again."""
+    def let_go_4(self, address: str) -> set[str]:
+        """Release what NFSv4 clients hold through an address that leaves: its next node grants it again.
+
+        Returns these clients.
+        """
+
+    @property
+    def releases_by_address(self) -> bool:
+        """Whether `let_go_4` also releases the NFSv3 locks that were taken at the address."""
+        return False
 
     @abstractmethod
     def welcome_back(self, address: str) -> None:
@@ -304,26 +313,51 @@ class Ganesha(Server):
     def recover(self, clients: set[str]) -> None:
         configuration = self.configuration()
         if configuration.recovers:
-            configuration.offer(clients)
+            configuration.offer(clients, with_marker=bool(clients) and self._reads_marker())
         self.begin_grace(WORD)
 
-    def let_go_4(self, address: str) -> None:
-        configuration = self.configuration()
-        port = int(configuration.value("NFS_Port", "2049"))
+    def _reads_marker(self) -> bool:
+        """Whether the running server looks for the file `reclaim_complete` in a client's directory.
+
+        Older releases ignore a client that has this file. The first release that reads it is not known, so
+        this looks for the name of that function in the server's library.
+        """
+        with suppress(OSError):
+            maps = _read(Path(f"/proc/{managers.main_process(self._daemon)}/maps"))
+            if library := re.search(r"/\S*libganesha_nfsd\S*", maps):
+                return b"fs_check_reclaim_complete" in Path(library[0]).read_bytes()
+        return False
+
+    def let_go_4(self, address: str) -> set[str]:
+        port = int(self.configuration().value("NFS_Port", "2049"))
         clients = self.clients_4()
         if not clients:
-            return
+            return set()
         # Imported here: no other event needs it, and the import takes as long as all the others together.
         from ctdbpy.services import connections
 
-        names = names_from(clients, connections.clients(address, port))
+        peers = connections.clients(address, port)
+        names = names_from(clients, peers)
         if not names:
-            return
+            return set()
         leaving.shut(address, port)
         # For many clients one call releases the locks of all clients. Those of other addresses then claim
         # their locks here again.
-        for name in names if len(names) <= _ONE_BY_ONE_MAX else [""]:
-            self._grace(f"{_LET_GO}:{name}")
+        is_all = len(names) > _ONE_BY_ONE_MAX
+        if self.releases_by_address:
+            self._grace(f"{_LET_GO}:{address}")
+        try:
+            for name in [""] if is_all else names:
+                self._grace(f"{_LET_GO}:{name}")
+        except ServiceError:
+            if not self.releases_by_address:
+                raise
+        return {client for client in clients if is_all or names_from([client], peers)}
+
+    @property
+    def releases_by_address(self) -> bool:
+        # Up to 7-dev.11 the argument is a part of a client's name. Some later release refuses names.
+        return self._release >= 7
 
     def welcome_back(self, address: str) -> None:
         leaving.reopen(address, int(self.configuration().value("NFS_Port", "2049")))
@@ -331,7 +365,8 @@ class Ganesha(Server):
     def complaints(self) -> list[str]:
         configuration = self.configuration()
         found = configuration.complaints()
-        if configuration.value("Enable_UDP").lower() not in _OFF and self._loses_udp():
+        # Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
+        if configuration.value("Enable_UDP").lower() not in _OFF and self._release == 6:
             found.append(
                 "NFS-Ganesha 6 answers one UDP call, then keeps a processor busy; 'mount' for NFSv3 "
                 "makes such a call: set 'Enable_UDP = false' in the block NFS_CORE_PARAM on all nodes"
@@ -342,16 +377,15 @@ class Ganesha(Server):
     def hears_udp(self) -> bool:
         return self.configuration().value("Enable_UDP").lower() not in (*_OFF, "mount")
 
-    def _loses_udp(self) -> bool:
-        """Whether this release closes a UDP port after one answer.
-
-        Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
-        """
+    @cached_property
+    def _release(self) -> int:
+        """The first number of its release; 0 if it is unknown."""
         try:
             said = commands.run([self._daemon.command[0], "-v"], timeout_s=_COMMAND_LIMIT_S)
         except ServiceError:
-            return False  # The start of the server reports the reason.
-        return re.search(r"Release = V6\b", said.output + said.complaints) is not None
+            return 0  # The start of the server reports the reason.
+        found = re.search(r"Release = V(\d+)", said.output + said.complaints)
+        return int(found[1]) if found else 0
 
     def begin_grace(self, address: str) -> None:
         self._grace(f"{_TAKE_OVER}:{address}")
@@ -462,8 +496,9 @@ class Kernel(Server):
     def check_grace(self) -> None:
         """Nothing to check: the server begins a grace period by itself when it starts."""
 
-    def let_go_4(self, address: str) -> None:
+    def let_go_4(self, address: str) -> set[str]:
         """Does nothing. Only this server knows its NFSv4 clients, so they lose their locks."""
+        return set()
 
     def welcome_back(self, address: str) -> None:
         """Does nothing: `let_go_4` has not kept clients away."""

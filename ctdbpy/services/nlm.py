@@ -60,6 +60,11 @@ def run(event: Event) -> None:
             pass  # other events do not concern it
 
 
+def end_epoch(event: Event) -> None:
+    """If this is the lock node, have its next event begin an epoch, because its server has dropped locks."""
+    _Node(event).end_epoch()
+
+
 class _Node:
     """This node's part, with what it has written down at earlier events."""
 
@@ -74,6 +79,11 @@ class _Node:
     def forget(self) -> None:
         """Forget that this node was the lock node, because the daemon starts or ends."""
         (self._state / "serving").unlink(missing_ok=True)
+
+    def end_epoch(self) -> None:
+        """Treat the server as restarted."""
+        if serving := self._read("serving"):
+            self._write("serving", serving | {"life": None})
 
     def close(self) -> None:
         """Drop all lock traffic, because it is not known what the other nodes do."""

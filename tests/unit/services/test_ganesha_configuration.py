@@ -34,6 +34,23 @@ def test_included_files_count(tmp_path: Path) -> None:
     (tmp_path / "more").mkdir()
     (tmp_path / "more" / "three.conf").write_text("EXPORT { Path = /three; }")
     assert configuration(tmp_path, "%dir more\n").exports() == [Share("/three")]
+    (tmp_path / "more" / "three.old").write_text("EXPORT { Path = /old; }")
+    (tmp_path / "more" / "link.conf").symlink_to("three.old")
+    assert configuration(tmp_path, '%dir "more/*.conf"\n').exports() == [Share("/three")]
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "RecoveryBackend = rados_ng",
+        "RecoveryBackend = rados_kv",
+        "RecoveryBackendIPBased = true",
+        "Graceless = Yes",
+    ],
+)
+def test_a_setting_that_costs_clients_their_locks_is_named(tmp_path: Path, setting: str) -> None:
+    (complaint,) = configuration(tmp_path, f"NFSv4 {{ Server_Scope = a; {setting}; }}").complaints()
+    assert f"set '{setting.split()[0]} = " in complaint
 
 
 def test_paths_inside_the_storage_are_not_directories_of_this_host(tmp_path: Path) -> None:
@@ -73,8 +90,10 @@ def test_clients_are_read_and_written_in_ganeshas_format(tmp_path: Path) -> None
     (tmp_path / "v4recov" / "node0" / NEW / "\x01revoked").touch()
     assert found.clients() == {NEW, long}
     found.offer({NEW, long, "../../out", "/etc/out"})
-    offered = tmp_path / "ctdb" / "v4recov"
+    offered = tmp_path / "192.0.0.8" / "v4recov"
     assert {str(path.relative_to(offered)) for path in offered.rglob("*")} == {NEW, long, "x" * 255}
+    found.offer({NEW}, with_marker=True)
+    assert (offered / NEW / "reclaim_complete").is_file()
     found.offer([])
     assert list(offered.iterdir()) == []
 

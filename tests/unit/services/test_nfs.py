@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import pytest
 from ctdbpy.config import mounts
 from ctdbpy.config.nfs_checks import Check
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import nfs_checks, oncrpc
+from ctdbpy.services import connections, nfs_checks, oncrpc
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_server import Ganesha, Kernel, Offer
 from ctdbpy.services.oncrpc import Service
@@ -181,7 +182,7 @@ def test_a_grace_period_begins_before_addresses_move(nfs: Nfs) -> None:
     nfs.forward.unlink()
     well(nfs.event("startipreallocate"))
     (call,) = nfs.calls("dbus-send")
-    assert call.endswith(f"{GRACE}5:ctdb")
+    assert call.endswith(f"{GRACE}5:192.0.0.8")
     well(nfs.event("takeip", "eth9", ADDRESS, "24"))
     assert nfs.calls("dbus-send") == [], "it has begun"
 
@@ -190,7 +191,7 @@ def test_a_daemon_without_startipreallocate_begins_a_grace_period_at_takeip(nfs:
     nfs.forward.unlink()
     well(nfs.event("takeip", "eth9", "192.0.2.7", "24"))
     (call,) = nfs.calls("dbus-send")
-    assert call.endswith(f"{GRACE}5:ctdb")
+    assert call.endswith(f"{GRACE}5:192.0.0.8")
 
 
 def test_with_a_live_lock_node_moving_an_address_begins_no_grace_period(nfs: Nfs) -> None:
@@ -210,8 +211,8 @@ def test_clients_of_nfsv4_may_reclaim_their_locks(nfs: Nfs) -> None:
     (nfs.records / "v4recov" / "node0" / client).mkdir(parents=True)
     assert nfs.event("startipreallocate").status == 0
     (call,) = nfs.calls("dbus-send")
-    assert call.endswith(f"{GRACE}5:ctdb")
-    assert (nfs.records / "ctdb" / "v4recov" / client).is_dir()
+    assert call.endswith(f"{GRACE}5:192.0.0.8")
+    assert (nfs.records / "192.0.0.8" / "v4recov" / client).is_dir()
 
 
 @pytest.mark.parametrize(
@@ -220,7 +221,7 @@ def test_clients_of_nfsv4_may_reclaim_their_locks(nfs: Nfs) -> None:
         ("Server_Scope = a;", ""),
         ("", "set the same 'Server_Scope = \"NAME\"' in the block NFSv4 on all nodes"),
         ("Server_Scope = a; RecoveryBackend = fs_ng;", "set 'RecoveryBackend = fs'"),
-        ("RecoveryBackend = rados_cluster;", ""),
+        ("Server_Scope = a; RecoveryBackend = rados_cluster;", "set 'RecoveryBackend = fs'"),
     ],
 )
 def test_startup_reports_settings_with_which_nfsv4_clients_lose_their_locks(
@@ -236,6 +237,22 @@ def test_startup_reports_settings_with_which_nfsv4_clients_lose_their_locks(
         else not ended.said
     )
     assert ended.said.removesuffix("\n").endswith(reason)
+
+
+@pytest.mark.parametrize(("release", "accepted"), [("6.2", ["2:one"]), ("9.13", [f"2:{ADDRESS}"])])
+def test_nfsv4_clients_are_released_in_the_way_of_the_release(
+    nfs: Nfs, monkeypatch: pytest.MonkeyPatch, release: str, accepted: list[str]
+) -> None:
+    nfs.version_4("")
+    for client in ("192.0.2.9-(3:one)", "192.0.2.8-(3:two)"):
+        (nfs.records / "v4recov" / client).mkdir(parents=True)
+    nfs.program("ganesha.nfsd", f"echo NFS-Ganesha Release = V{release}")
+    nfs.program("dbus-send", f'case "$*" in *{accepted[0]}) echo boolean true; esac')
+    monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
+    monkeypatch.setattr(connections, "clients", lambda *_: {"192.0.2.9"})
+    server = Ganesha(Event("releaseip", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)}))
+    assert server.let_go_4(ADDRESS) == {"192.0.2.9-(3:one)"}
+    assert {call.partition(GRACE)[2] for call in nfs.calls("dbus-send")} == {*accepted, "2:one"}
 
 
 def test_the_kernels_server_is_not_restarted_before_addresses_move(nfs: Nfs) -> None:
