@@ -136,6 +136,7 @@ VARIABLES: Final = {
     "CTDB_NFS_CHECKS_DIR": _TEXT,
     "CTDB_NFS_LOCK_PORT": _PORT,
     "CTDB_NFS_MOUNT_PORT": _PORT,
+    "CTDB_NFS_RELEASE_TIMEOUT": number(0, 480),
     "CTDB_NFS_SERVER": _choice("kernel", "ganesha"),
     "CTDB_NFS_SERVER_NAMES": _TEXT,
     "CTDB_NFS_SKIP_SHARE_CHECK": _FLAG,

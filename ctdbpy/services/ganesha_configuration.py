@@ -46,16 +46,25 @@ class GaneshaConfiguration:
         """Raises CheckError if the file cannot be read."""
         self._includes = 0
         self._text = self._read(path)
+        self._defaults = "".join(_blocks(self._text, "EXPORT_DEFAULTS"))
 
     def exports(self) -> list[Share]:
         """The exported directories of this host."""
-        defaults = _values("".join(_blocks(self._text, "EXPORT_DEFAULTS")), "Access_Type")
         found = []
         for export in _blocks(self._text, "EXPORT"):
             if _is_local(export):
-                # An export's blocks CLIENT may allow more than the export itself.
-                kinds = {kind.upper() for kind in _values(export, "Access_Type") or defaults}
-                found += [Share(path, "RW" in kinds) for path in _values(export, "Path") if path]
+                found += [Share(path, self._is_writable(export)) for path in _values(export, "Path") if path]
+        return found
+
+    def remote_exports_3(self) -> list[str]:
+        """The writable NFSv3 exports of storage that is not mounted here, by the paths that clients mount."""
+        name = "Pseudo" if self.is_on("mount_path_pseudo") else "Path"
+        found = []
+        for export in _blocks(self._text, "EXPORT"):
+            if not _is_local(export) and _fsals(export) - _MEMORY_FSALS and self._is_writable(export):
+                versions = _values(export, "Protocols", _LIST) or _values(self._defaults, "Protocols", _LIST)
+                if not versions or "3" in "".join(versions):
+                    found += _values(export, name)[:1]
         return found
 
     @property
@@ -99,7 +108,8 @@ class GaneshaConfiguration:
         found = []
         if self._backend != "fs":
             found.append(
-                f"with RecoveryBackend = {self._backend} no clients are taken over: set 'RecoveryBackend = fs'"
+                f"with RecoveryBackend = {self._backend} no clients are taken over: "
+                "set 'RecoveryBackend = fs'"
             )
         elif not self.recovers:
             found.append("records by address are not passed on: set 'RecoveryBackendIPBased = false'")
@@ -122,13 +132,11 @@ class GaneshaConfiguration:
 
     def clients(self) -> set[str]:
         """Its own clients, each as the path of its directory: a long name is split into several levels."""
-        found: set[str] = set()
-        for top in _directories(self.records):
-            if re.fullmatch(r"node-?\d+", top):
-                found |= {os.path.relpath(each, top) for each in _leaves(self.records, top)}
-            elif top != WORD:
-                found |= _leaves(self.records, top)
-        return found
+        return _clients(self.records)
+
+    def old_clients(self) -> set[str]:
+        """The clients that may reclaim their locks in the current grace period."""
+        return _clients(self._root / self.value("RecoveryOldDir", "v4old"))
 
     def offer(self, clients: Iterable[str], *, with_marker: bool = False) -> None:
         """Create directories for clients of other nodes where NFS-Ganesha looks for them.
@@ -162,6 +170,11 @@ class GaneshaConfiguration:
     @property
     def _directory(self) -> str:
         return self.value("RecoveryDir", "v4recov")
+
+    def _is_writable(self, export: str) -> bool:
+        # An export's blocks CLIENT may allow more than the export itself.
+        kinds = _values(export, "Access_Type") or _values(self._defaults, "Access_Type")
+        return "RW" in map(str.upper, kinds)
 
     def _read(self, path: Path, outer: tuple[str, ...] = ()) -> str:
         """The file's text with its includes. outer: the real paths of the files that include it."""
@@ -243,6 +256,16 @@ def _from_hexadecimal(text: str) -> str:
         return bytes.fromhex(text[2:]).replace(b"\0", b"").decode(errors="replace")
     except ValueError:
         return text
+
+
+def _clients(records: Path) -> set[str]:
+    found: set[str] = set()
+    for top in _directories(records):
+        if re.fullmatch(r"node-?\d+", top):
+            found |= {os.path.relpath(each, top) for each in _leaves(records, top)}
+        else:
+            found |= _leaves(records, top)
+    return found
 
 
 def _leaves(root: Path, top: str) -> set[str]:

@@ -11,8 +11,8 @@ from typing import Final
 
 from ctdbpy.config.nfs_checks import Check
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services import addresses, nfs_checks, shares
-from ctdbpy.services.checks import checking
+from ctdbpy.services import addresses, nfs_checks, nfs_grace, shares
+from ctdbpy.services.checks import checking, locked
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_server import Offer, Server, foreign_callout, server_of
 from ctdbpy.services.shares import Sharing
@@ -46,7 +46,8 @@ def run(event: Event) -> None:
         case "releaseip":
             _let_go(event, server_of(event), event.arguments[1])
         case "ipreallocated":
-            _tell_clients(event, server_of(event))
+            nfs_grace.end_hold(event, nfs_grace.TAKEOVER)
+            tell_clients(event, server_of(event))
         case "monitor":
             _monitor(event, server_of(event))
         case shares.WATCH:
@@ -65,12 +66,43 @@ def state_of(event: Event) -> Path:
     return event.keep("60.nfs")
 
 
+def tell_clients(event: Event, server: Server) -> None:
+    """If addresses have moved and there is no lock node, tell clients here to claim their locks.
+
+    Deferred while the file system has the locks of an address's last node.
+    """
+    if is_forwarding(event):
+        return
+    from ctdbpy.services import nfs_clients
+
+    file, due = state_of(event) / "hosted", nfs_grace.path(event, "due")
+    with locked(state_of(event) / "hosted.lock"):
+        hosted, wanted = addresses.hosted(event), nfs_grace.roles(event, "wanted")
+        if event.name == "ipreallocated":
+            wanted = {address: wanted.get(address, time.time_ns()) for address in hosted}
+            nfs_grace.want(event, wanted)
+        before = file.read_text(encoding="ascii").split() if file.exists() else []
+        if wanted.items() - nfs_grace.roles(event, "ready").items():
+            if event.name == "ipreallocated":  # An address that has left may be back before the wait ends.
+                file.write_text(" ".join(set(before) & set(hosted)), encoding="ascii")
+            due.touch()
+            return
+        hosted = [address for address in hosted if address in wanted]
+        if hosted and set(hosted) != set(before):
+            begins_grace = bool(set(hosted) - set(before)) and not server.begins_grace_at_once
+            nfs_clients.welcome(event, server, hosted, begins_grace=begins_grace)
+        file.write_text(" ".join(hosted), encoding="ascii")
+        due.unlink(missing_ok=True)
+
+
 # -- private -----------------------------------------------------------------------------------
 
 
 def _start(event: Event, server: Server) -> None:
     state = state_of(event)
     nfs_checks.forget(state)
+    for name in nfs_grace.holds(event):  # Their deadlines may be from before a reboot.
+        nfs_grace.end_hold(event, name)
     (state / "hosted").unlink(missing_ok=True)
     event.warnings.extend(_complaints(event, server))
     shares.before_start(event, _sharing(server))
@@ -93,10 +125,11 @@ def _complaints(event: Event, server: Server) -> Iterator[str]:
 
 
 def _watch(event: Event) -> None:
-    """Start the process that records clients when they take locks. It lives as long as the daemon."""
+    """Start the processes that record clients and extend grace periods. They live as long as the daemon."""
     from ctdbpy.services import nfs_watch
 
     nfs_watch.start(event)
+    nfs_grace.monitor(event)
 
 
 def _can_check(server: Server, check: Check) -> bool:
@@ -115,25 +148,47 @@ def _begin_grace(event: Event, server: Server) -> None:
     if server.begins_grace_at_once:
         try:
             own = server.clients_4()
-            clients = set() if own is None else own | _others_4(event)
+            clients = set() if own is None else own | _others_4(event, server)
             if clients or not is_forwarding(event):
                 server.recover(clients)
+                if event.name == "startipreallocate":
+                    nfs_grace.hold(event, nfs_grace.TAKEOVER, nfs_grace.PATIENCE_S - server.grace_s)
         except ServiceError as error:
             event.warnings.append(f"{error}: other clients may get locks before their holders claim them")
             return
     (state_of(event) / "grace").touch()
 
 
-def _others_4(event: Event) -> set[str]:
-    """The recorded NFSv4 clients of all nodes."""
+def _others_4(event: Event, server: Server) -> set[str]:
+    """The recorded NFSv4 clients of all nodes. The grace period waits for those of newly lost nodes."""
+    listed, active = _listed_4(event)
+    for pnn, clients in listed.items():
+        if pnn in active:
+            (state_of(event) / f"lost-{pnn}").unlink(missing_ok=True)
+        elif not (state_of(event) / f"lost-{pnn}").exists():
+            _await_4(event, server, f"node {pnn}", clients, listed)
+            (state_of(event) / f"lost-{pnn}").touch()
+    return set().union(*listed.values())
+
+
+def _listed_4(event: Event) -> tuple[dict[int, set[str]], set[int]]:
+    """The recorded NFSv4 clients by node, and the active nodes."""
     from ctdbpy.services.nfs_records import Records
 
     try:
         with Records(event, limit_s=_RECORDS_LIMIT_S) as records:
-            return set().union(*records.version_4().values())
+            return records.version_4(), {member.pnn for member in records.members() if member.is_active}
     except CtdbpyError as error:
         event.warnings.append(f"{error}: NFSv4 clients of other nodes may lose their locks")
-        return set()
+        return {}, set()
+
+
+def _await_4(event: Event, server: Server, name: str, clients: set[str], listed: dict[int, set[str]]) -> None:
+    """Extend the grace period until each of these clients is at another node, up to the length of a lease."""
+    if clients:
+        before = {client: [pnn for pnn in listed if client in listed[pnn]] for client in clients}
+        # The arrival of a client that no node lists yet cannot be told from its first record.
+        nfs_grace.hold(event, name, server.lease_s - server.grace_s, before if all(before.values()) else None)
 
 
 def _has_begun(event: Event, server: Server) -> bool:
@@ -157,6 +212,8 @@ def _let_go(event: Event, server: Server, address: str) -> None:
             from ctdbpy.services import nlm
 
             nlm.end_epoch(event)
+        if released:
+            _await_4(event, server, address, released, _listed_4(event)[0])
     except ServiceError as error:
         event.warnings.append(f"{error}: NFSv4 clients of '{address}' may lose their locks")
     if is_forwarding(event):
@@ -165,25 +222,10 @@ def _let_go(event: Event, server: Server, address: str) -> None:
 
     try:
         nfs_clients.drop(event, server, address)
+        wanted = nfs_grace.roles(event, "wanted")
+        nfs_grace.want(event, {role: number for role, number in wanted.items() if role != address})
     except CtdbpyError as error:
         event.warnings.append(f"{error}: clients of '{address}' may be refused their own locks")
-
-
-def _tell_clients(event: Event, server: Server) -> None:
-    """If addresses have moved and there is no lock node, tell clients here to claim their locks."""
-    if is_forwarding(event):
-        return
-    from ctdbpy.services import nfs_clients
-
-    file = state_of(event) / "hosted"
-    before = file.read_text(encoding="ascii").split() if file.exists() else []
-    hosted = addresses.hosted(event)
-    come = [address for address in hosted if address not in before]
-    gone = [address for address in before if address not in hosted]
-    if hosted and (come or gone):
-        begins_grace = bool(come) and not server.begins_grace_at_once
-        nfs_clients.welcome(event, server, hosted, begins_grace=begins_grace)
-    file.write_text(" ".join(hosted), encoding="ascii")
 
 
 def _sharing(server: Server) -> Sharing:

@@ -9,19 +9,19 @@ import socket
 import sys
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services import addresses, commands, nsm, state
+from ctdbpy.services import addresses, commands, nfs_grace, nsm, state
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs import is_forwarding
 from ctdbpy.services.nfs_records import FORGET_S, Holder, Records
-from ctdbpy.services.nfs_server import Server
+from ctdbpy.services.nfs_server import Server, server_of
 
 #: How long an event waits for clients' answers. A separate process then goes on telling the silent ones.
 _FIRST_LIMIT_S: Final = 1.5
-_LATER_LIMIT_S: Final = 60.0
 #: The status monitor serves no other client while it waits for this.
 _NOTE_LIMIT_S: Final = 5.0
 
@@ -29,7 +29,8 @@ _NOTE_LIMIT_S: Final = 5.0
 def run(event: Event) -> None:
     """Handle a call of rpc.statd (`add-client`, `del-client`), or run a process of this package.
 
-    `notify` goes on telling clients after an event; `watch` records clients as they come.
+    `notify` goes on telling clients after an event; `watch` records clients as they come; `reclaim` extends
+    grace periods.
     """
     match event.name:
         case "add-client":
@@ -43,12 +44,22 @@ def run(event: Event) -> None:
             from ctdbpy.services import nfs_watch
 
             nfs_watch.run(event)
+        case "reclaim":
+            from ctdbpy.services import nfs_reclaim
+
+            nfs_reclaim.run(event)
         case "notify":
             epoch, *words = event.arguments
-            nsm.send([nsm.Notice(*word.split("@")) for word in words], int(epoch), limit_s=_LATER_LIMIT_S)
+            hold = f"notices-{os.getpid()}"
+            with suppress(ServiceError):
+                nfs_grace.hold(event, hold, nfs_grace.PATIENCE_S - server_of(event).grace_s)
+            nsm.send(
+                [nsm.Notice(*word.split("@")) for word in words], int(epoch), limit_s=nfs_grace.PATIENCE_S
+            )
+            nfs_grace.end_hold(event, hold)
         case _:
             raise ServiceError(
-                f"cannot do '{event.name}': it must be add-client, del-client, notify or watch"
+                f"cannot do '{event.name}': it must be add-client, del-client, notify, reclaim or watch"
             )
 
 

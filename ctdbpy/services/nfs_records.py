@@ -4,6 +4,7 @@
 It is in a persistent database, so every node has a copy on its own disk, which survives the loss of any node.
 
     lock-node               PNN EPOCH
+    waiting                 the EPOCH whose lock node waits for the file system to release the old locks
     client@CLIENT           the EPOCH in which it was recorded to hold locks at the lock node
     client@CLIENT@SERVER    the same without a lock node, at the public address SERVER
     version-4@PNN           the NFSv4 clients of a node, by its server's own names: a list in JSON
@@ -30,6 +31,7 @@ from ctdbpy.wire.records import RecordHeader
 
 DATABASE: Final = "ctdb_nfs.tdb"
 _LOCK_NODE: Final = b"lock-node"
+_WAITING: Final = b"waiting"
 _HOLDER: Final = b"client@"
 _VERSION_4: Final = b"version-4@"
 #: Message to all nodes when a node claims to be the lock node, or declines. From the range reserved for NFS.
@@ -136,8 +138,19 @@ class Records:
             # Clients must never see an epoch twice, even if the database is lost. So epochs follow the clock.
             epoch = max(int(time.time()), 0 if found is None else found.epoch + 1)
             transaction.store(_LOCK_NODE, b"%d %d" % (self.pnn, epoch))
+            transaction.store(_WAITING, b"%d" % epoch)
         self._connection.message(BROADCAST_CONNECTED, _SRVID, _CLAIMED)
         return LockNode(self.pnn, epoch)
+
+    def is_waiting(self, epoch: int) -> bool:
+        """Whether the file system may still have locks from before this epoch."""
+        return self._fetch(_WAITING) == b"%d" % epoch
+
+    def end_waiting(self, epoch: int) -> None:
+        """Record that clients can reclaim their locks in this epoch."""
+        with Transaction(self._connection, self._database, limit_s=self._limit_s) as transaction:
+            if transaction.fetch(_WAITING) == b"%d" % epoch:
+                transaction.store(_WAITING, b"")
 
     def decline(self) -> None:
         """Tell the other nodes that this node cannot be the lock node now."""

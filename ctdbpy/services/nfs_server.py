@@ -7,13 +7,14 @@ import os
 import random
 import re
 import shutil
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import ClassVar, Final
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from ctdbpy.config import mounts
 from ctdbpy.errors import ServiceError
@@ -24,15 +25,22 @@ from ctdbpy.services.managers import Daemon
 from ctdbpy.services.oncrpc import Service, opaque, uint
 from ctdbpy.services.shares import Share
 
+if TYPE_CHECKING:
+    from ctdbpy.services.nfs_sentinel import Sentinel
+
 LOCALHOST: Final = "127.0.0.1"
-#: Default length of a grace period, the same for both servers.
+#: NFS-Ganesha's defaults for a grace period and a lease.
 _GRACE_S: Final = 90.0
+_LEASE_S: Final = 60.0
+#: lockd's grace period is 50 s by default. It is renewed at this age, which leaves clients 30 s.
+_LOCKD_RENEW_S: Final = 20.0
 _COMMAND_LIMIT_S: Final = 10.0
 _DBUS_LIMIT_S: Final = 3.0
 _RPC_LIMIT_S: Final = 2.0
 _BUS_NAME: Final = "org.ganesha.nfsd"
 #: NFS-Ganesha's numbers for the reason of a grace period. _LET_GO comes with a part of a client's name, or
 #: in new releases with an address. _TAKE_OVER comes with an address.
+_JUST_GRACE: Final = 0
 _LET_GO: Final = 2
 _TAKE_OVER: Final = 5
 _ONE_BY_ONE_MAX: Final = 50
@@ -185,6 +193,10 @@ class Server(ABC):
         """
         return None
 
+    def remembered_4(self) -> set[str]:
+        """The NFSv4 clients of this node, with those from before the server's start."""
+        return set()
+
     def records_4(self) -> list[Path]:
         """The directories that change when an NFSv4 client comes or goes."""
         return []
@@ -234,6 +246,27 @@ class Server(ABC):
     def grace_s(self) -> float:
         """The length of its grace periods."""
         return _GRACE_S
+
+    @property
+    def lease_s(self) -> float:
+        """The time within which each NFSv4 client calls the server, and so notices a failover."""
+        return _LEASE_S
+
+    def sentinels(self, role: str) -> list[Sentinel]:
+        """A sentinel for each session of a file system in which it holds NFSv3 locks. May hang."""
+        from ctdbpy.services.nfs_sentinel import on_mounts
+
+        if shares.is_stopped(self.event, "nfs"):
+            raise ServiceError("a file system is not mounted")
+        return on_mounts((share.directory for share in self.exports() if share.is_writable), role)
+
+    @abstractmethod
+    def renew_grace(self) -> None:
+        """Make sure that most of a grace period is still to come. No client may have reclaimed a lock yet."""
+
+    @abstractmethod
+    def extend_grace(self) -> None:
+        """Restart the timer of a running grace period, if that costs no locks."""
 
     def recover(self, clients: set[str]) -> None:
         """Begin a grace period in which these NFSv4 clients may claim locks that other nodes gave them."""
@@ -296,6 +329,22 @@ class Ganesha(Server):
         said = self.configuration().value("Grace_Period")
         return float(said) if said.isdigit() else _GRACE_S
 
+    @property
+    def lease_s(self) -> float:
+        said = self.configuration().value("Lease_Lifetime")
+        return float(said) if said.isdigit() else _LEASE_S
+
+    def sentinels(self, role: str) -> list[Sentinel]:
+        from ctdbpy.services.nfs_sentinel import ServerSentinel
+
+        offer = self.offer()
+        if 3 not in offer.versions or not offer.has_lock_manager:
+            return []
+        return super().sentinels(role) + [
+            ServerSentinel(path, role, offer.address or LOCALHOST, offer.port, self.lock_port)
+            for path in self.configuration().remote_exports_3()
+        ]
+
     def configuration(self) -> GaneshaConfiguration:
         """Its configuration as it is now. Raises ServiceError."""
         return GaneshaConfiguration(self._config)
@@ -303,6 +352,10 @@ class Ganesha(Server):
     def clients_4(self) -> set[str] | None:
         configuration = self.configuration()
         return configuration.clients() if configuration.recovers else None
+
+    def remembered_4(self) -> set[str]:
+        configuration = self.configuration()
+        return configuration.clients() | configuration.old_clients() if configuration.recovers else set()
 
     def records_4(self) -> list[Path]:
         if not self.configuration().recovers:
@@ -365,6 +418,12 @@ class Ganesha(Server):
     def complaints(self) -> list[str]:
         configuration = self.configuration()
         found = configuration.complaints()
+        if configuration.recovers and not configuration.value("Grace_Period"):
+            found.append(
+                "NFSv4 clients wait 90 s for new opens and locks after an address moves: "
+                "set 'Grace_Period = 10' in the block NFSv4 on all nodes; "
+                "the cluster extends it while clients are missing"
+            )
         # Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
         if configuration.value("Enable_UDP").lower() not in _OFF and self._release == 6:
             found.append(
@@ -390,10 +449,21 @@ class Ganesha(Server):
     def begin_grace(self, address: str) -> None:
         self._grace(f"{_TAKE_OVER}:{address}")
 
-    def _grace(self, order: str) -> None:
+    def renew_grace(self) -> None:
+        self._grace(f"{_JUST_GRACE}:")
+
+    def extend_grace(self) -> None:
+        # The answer has two booleans: whether a grace period runs, and whether the call has succeeded.
+        if "boolean false" not in self._admin("get_grace"):
+            self.renew_grace()
+
+    def _admin(self, method: str, *arguments: str) -> str:
         argv = ["dbus-send", "--system", "--print-reply", f"--reply-timeout={_DBUS_LIMIT_S * 1000:.0f}"]
-        argv += [f"--dest={_BUS_NAME}", "/org/ganesha/nfsd/admin", "org.ganesha.nfsd.admin.grace"]
-        said = commands.run([*argv, f"string:{order}"], timeout_s=_DBUS_LIMIT_S + 1).output
+        argv += [f"--dest={_BUS_NAME}", "/org/ganesha/nfsd/admin", f"org.ganesha.nfsd.admin.{method}"]
+        return commands.run([*argv, *arguments], timeout_s=_DBUS_LIMIT_S + 1).output
+
+    def _grace(self, order: str) -> None:
+        said = self._admin("grace", f"string:{order}")
         if "boolean true" not in said:
             raise ServiceError(f"cannot begin a grace period: NFS-Ganesha says '{' '.join(said.split())}'")
 
@@ -463,6 +533,10 @@ class Kernel(Server):
         self._mountd = Daemon(("nfs-mountd",), ("rpc.mountd", "--port", str(mount_port)), "rpc.mountd")
 
     def start_nfs(self) -> None:
+        self._start_threads()
+        self._note_life()
+
+    def _start_threads(self) -> None:
         # These settings exist only with the module. If lockd is built into the kernel, modprobe may fail.
         with suppress(ServiceError):
             commands.run(["modprobe", "lockd"], timeout_s=_COMMAND_LIMIT_S)
@@ -472,7 +546,6 @@ class Kernel(Server):
             commands.run(["exportfs", "-ra"], timeout_s=_COMMAND_LIMIT_S)
             managers.restart(self.event, self._mountd)
         managers.start(self.event, self._unit)
-        self._note_life()
 
     def stop_nfs(self) -> None:
         if managers.is_systemd(self.event):
@@ -483,6 +556,16 @@ class Kernel(Server):
 
     def begin_grace(self, address: str) -> None:
         self._restart_nfs()
+
+    def renew_grace(self) -> None:
+        age_s = time.time() - self._life_file().stat().st_mtime
+        if age_s > _LOCKD_RENEW_S and not shares.is_stopped(self.event, "nfs"):
+            self.stop_nfs()
+            self._start_threads()
+            self._life_file().touch()  # `life` stays the same, because the server had no locks to lose.
+
+    def extend_grace(self) -> None:
+        """Does nothing: a restart would drop the locks that clients have reclaimed."""
 
     def complaints(self) -> list[str]:
         # lockd opens its ports and begins a grace period only for its first user (fs/lockd/svc.c).

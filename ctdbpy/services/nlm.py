@@ -1,15 +1,18 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """61.nlm-forward: one lock manager for all nodes.
 
-NFSv3 locks are kept by the lock manager and not by the file system, so the lock managers of two nodes do not
-see each other's locks. Therefore one node, the lock node, gives out all locks, and the others forward lock
-traffic to it. When it fails, every node runs these events:
+The lock managers of two nodes see each other's NFSv3 locks only if the file system passes them on. Therefore
+one node, the lock node, gives out all locks, and the others forward lock traffic to it. When it fails, every
+node runs these events:
 
     startipreallocate   one node begins a grace period, then claims to be the lock node
                         the others drop lock traffic until they see the claim, then forward to that node
                         the last lock node, if it still runs, releases its locks
     ipreallocated       after all nodes have done that: clients are told, from each public address
     (clients claim their locks at the new lock node, which gives out no new ones meanwhile)
+
+The file system may keep the last lock node's locks for minutes. `nfs_reclaim` then extends the grace period,
+and tells the clients afterwards.
 
 A lock node keeps its role until it fails. A node that comes back is a forwarder.
 """
@@ -22,7 +25,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services import addresses, nlm_forwarding, oncrpc
+from ctdbpy.services import addresses, checks, nfs_grace, nlm_forwarding, oncrpc
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_records import FORGET_S, LockNode, Member, Records
 from ctdbpy.services.nfs_server import LOCALHOST, Server, server_of
@@ -56,8 +59,19 @@ def run(event: Event) -> None:
             node.settle(limit_s=0.0)
             node.tell_clients()
             node.tidy()
+            nfs_grace.monitor(event)
         case _:
             pass  # other events do not concern it
+
+
+def tell_clients(event: Event) -> None:
+    """Send the notices that an event has deferred, if clients can reclaim their locks now."""
+    _Node(event).tell_clients()
+
+
+def resign(event: Event) -> None:
+    """Stop being the lock node, and release all locks. Needs no database."""
+    _Node(event).resign()
 
 
 def end_epoch(event: Event) -> None:
@@ -77,8 +91,15 @@ class _Node:
     # -- events ------------------------------------------------------------------------------
 
     def forget(self) -> None:
-        """Forget that this node was the lock node, because the daemon starts or ends."""
+        """Forget that this node was the lock node."""
         (self._state / "serving").unlink(missing_ok=True)
+        nfs_grace.want(self._event, {})
+
+    def resign(self) -> None:
+        """Drop all lock traffic, and release the locks of the clients that the status monitor watches."""
+        with checks.locked(self._state / "role.lock"):
+            self.close()
+            self._resign(list(self._server.watched()))
 
     def end_epoch(self) -> None:
         """Treat the server as restarted."""
@@ -116,36 +137,32 @@ class _Node:
         """
         from ctdbpy.services import nfs_clients
 
-        with Records(self._event) as records:
+        with Records(self._event) as records, checks.locked(self._state / "role.lock"):
             lock_node = self._agree(records, limit_s)
             was_serving = self._read("serving")
             members = {member.pnn: member.address for member in records.members()}
             number = None if lock_node is None else lock_node.pnn
             wanted = Forwarding(records.pnn, members, number, self._public(), self._ports)
             self._apply(wanted, lock_node)
-            if was_serving and number != records.pnn:
-                self._server.drop_locks(nfs_clients.known(self._event, records))
-                (self._state / "serving").unlink(missing_ok=True)
-                self._say("this node is no longer the lock node, and has released all locks")
+            if lock_node is not None and number == records.pnn:
+                nfs_grace.want(self._event, {nfs_grace.LOCK_NODE: lock_node.epoch})
+            elif was_serving:
+                self._resign(nfs_clients.known(self._event, records))
 
     def tell_clients(self) -> None:
-        """Tell the last lock node's clients to claim their locks, once from each address that is here."""
-        from ctdbpy.services import nfs_clients
+        """Tell the last lock node's clients to claim their locks, once from each address that is here.
 
-        with Records(self._event) as records:
-            lock_node = records.lock_node()
-            part = self._read("part")
-            if lock_node is None or part.get("epoch") != lock_node.epoch:
-                return
-            told = self._read("told")
-            done: list[str] = told["sources"] if told.get("epoch") == lock_node.epoch else []
-            sources = [address for address in addresses.hosted(self._event) if address not in done]
-            if not sources:
-                return
-            if time.time() - lock_node.epoch < FORGET_S:
-                clients = [holder.client for holder in records.holders() if holder.epoch < lock_node.epoch]
-                nfs_clients.tell(self._event, clients, sources, lock_node.epoch)
-            self._write("told", {"epoch": lock_node.epoch, "sources": [*done, *sources]})
+        Deferred while the file system has the old locks, because a client claims each lock only once.
+        """
+        due = nfs_grace.path(self._event, "due")
+        with Records(self._event) as records, checks.locked(self._state / "told.lock"):
+            epoch = records.epoch()
+            if self._read("part").get("epoch") == epoch:
+                if records.is_waiting(epoch):
+                    due.touch()
+                    return
+                self._tell(records, epoch, was_deferred=due.exists())
+            due.unlink(missing_ok=True)
 
     def tidy(self) -> None:
         """Record clients that only this node knows.
@@ -221,6 +238,9 @@ class _Node:
         if lock_node.pnn == records.pnn:
             self._write("serving", {"epoch": lock_node.epoch, "life": self._server.life()})
             self._say(f"this node is the lock node, epoch {lock_node.epoch}")
+            if records.holders():
+                # Outside a takeover run, other nodes tell clients only at their next `monitor` event.
+                nfs_grace.hold(self._event, nfs_grace.TAKEOVER, nfs_grace.PATIENCE_S - self._server.grace_s)
         return lock_node
 
     def _serves(self, lock_node: LockNode) -> bool:
@@ -229,6 +249,25 @@ class _Node:
         return serving.get("epoch") == lock_node.epoch and serving.get("life") == self._server.life()
 
     # -- doing -------------------------------------------------------------------------------
+
+    def _tell(self, records: Records, epoch: int, *, was_deferred: bool) -> None:
+        from ctdbpy.services import nfs_clients
+
+        told = self._read("told")
+        done: list[str] = told["sources"] if told.get("epoch") == epoch else []
+        sources = [address for address in addresses.hosted(self._event) if address not in done]
+        if not sources:
+            return
+        if time.time() - epoch < FORGET_S:
+            # A client that has asked for a new lock during the wait may be recorded in this epoch already.
+            clients = [holder.client for holder in records.holders() if was_deferred or holder.epoch < epoch]
+            nfs_clients.tell(self._event, clients, sources, epoch)
+        self._write("told", {"epoch": epoch, "sources": [*done, *sources]})
+
+    def _resign(self, clients: list[str]) -> None:
+        self._server.drop_locks(clients)
+        self.forget()
+        self._say("this node is no longer the lock node, and has released all locks")
 
     def _drop_traffic(self, records: Records) -> None:
         members = {member.pnn: member.address for member in records.members()}

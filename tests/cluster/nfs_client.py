@@ -14,6 +14,7 @@ the other jobs of a client's host: a port mapper, and a status monitor that keep
     wait_for_lock ADDRESS HANDLE OFFSET LENGTH     "blocked" while another client has it
     granted                       waits for NLM's GRANTED call; the address that it came from
     restart ADDRESS               tell the server that this machine has restarted, as its status monitor would
+    connect_4 ADDRESS             become a client of NFSv4.0 there, and keep the connection
     over PROTOCOL                 from now on speak NLM by "udp" (always from one port) or "tcp"
 """
 
@@ -126,6 +127,30 @@ class Client:
         restarted = opaque(own.encode()) + uint(_STATE + 2)
         oncrpc.call(address, _STATUS, 6, restarted, transport="udp", timeout_s=_LIMIT_S, source=own)
         return own
+
+    def connect_4(self, address: str) -> bool:
+        connection = self._tcp[f"{address} 4"] = socket.create_connection((address, 2049), timeout=_LIMIT_S)
+
+        def compound(operation: bytes) -> Xdr:
+            self._xid += 1
+            arguments = opaque(b"") + uint(0) + uint(1) + operation
+            call = oncrpc.encode_call(
+                self._xid, Service("nfs", oncrpc.NFS, 4), 1, arguments, self._credential
+            )
+            connection.sendall(oncrpc.record(call))
+            reply = oncrpc.decode_reply(
+                self._xid, oncrpc.read_record(connection, time.monotonic() + _LIMIT_S)
+            )
+            assert reply is not None
+            _expect(reply)
+            reply.take(16)
+            return reply
+
+        no_callback = uint(0) + opaque(b"tcp") + opaque(b"0.0.0.0.0.0") + uint(0)
+        setclientid, confirm = uint(35), uint(36)
+        reply = compound(setclientid + b"verifier" + opaque(self._machine.encode()) + no_callback)
+        compound(confirm + reply.take(16))
+        return True
 
     def over(self, protocol: str) -> str:
         self._protocol = protocol

@@ -116,8 +116,11 @@ class NfsCluster:
         )
         self.clients: list[NfsClient] = []
 
-    def start(self) -> None:
-        """Start all nodes and wait until each is healthy and has an address."""
+    def start(self, *changes: tuple[str, str]) -> None:
+        """Start all nodes and wait until each is healthy and has an address.
+
+        changes: texts of NFS-Ganesha's configuration, each with its replacement.
+        """
         share = self.lab.path("n0", "/cluster/share")
         share.mkdir()
         share.chmod(0o1777)
@@ -126,6 +129,9 @@ class NfsCluster:
             etc = self.lab.path(host, "/etc")
             (etc / "ganesha").mkdir(exist_ok=True)
             configuration = _CONFIGURATION % ("" if hears_udp() else _NEWER)
+            for old, new in changes:
+                assert old in configuration
+                configuration = configuration.replace(old, new)
             (etc / "ganesha" / "ganesha.conf").write_text(configuration, encoding="ascii")
             # Ganesha finds file systems there. The machine's own file is a link to the kernel's table.
             (etc / "mtab").unlink(missing_ok=True)
@@ -193,7 +199,8 @@ class NfsCluster:
 
     def story(self) -> str:
         """The latest output of the scripts on all nodes, shown if a test fails."""
-        lines = [line for host in self.lab.nodes for line in self.log(host).splitlines()[-40:]]
+        logs = [re.sub(r".*cannot connect to node.*\n", "", self.log(host)) for host in self.lab.nodes]
+        lines = [line for log in logs for line in log.splitlines()[-40:]]
         return "\n".join(sorted(lines))
 
     def log(self, host: str) -> str:

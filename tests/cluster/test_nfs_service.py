@@ -26,6 +26,7 @@ def nfs() -> Iterator[NfsCluster]:
         try:
             nfs.start()
             yield nfs
+            print(nfs.story())
         finally:
             nfs.close()
 

@@ -103,6 +103,17 @@ def test_a_client_is_released_by_the_name_that_it_gave() -> None:
     assert names_from([NEW, OLD], {"192.0.2.8"}) == ["Linux NFSv4.0 a/192.0.2.1"]
 
 
+def test_only_writable_remote_exports_of_nfsv3_are_locked_through_the_server(tmp_path: Path) -> None:
+    text = """EXPORT_DEFAULTS { Access_Type = RW; }
+        EXPORT { Path = /a; Pseudo = /p; FSAL { Name = CEPH; } }
+        EXPORT { Path = /b; Protocols = 4; FSAL { Name = CEPH; } }
+        EXPORT { Path = /c; Access_Type = RO; FSAL { Name = GLUSTER; } }
+        EXPORT { Path = /d; FSAL { Name = VFS; } }"""
+    assert configuration(tmp_path, text).remote_exports_3() == ["/a"]
+    text += "NFS_CORE_PARAM { Mount_Path_Pseudo = true; }"
+    assert configuration(tmp_path, text).remote_exports_3() == ["/p"]
+
+
 def test_a_missing_file_is_named(tmp_path: Path) -> None:
     with pytest.raises(ServiceError, match=r"cannot read '.*none': No such file"):
         GaneshaConfiguration(tmp_path / "none")

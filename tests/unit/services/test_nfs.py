@@ -50,7 +50,7 @@ class Nfs(Stand):
 
     def version_4(self, parameters: str) -> None:
         """Make it serve NFSv4, too."""
-        self.configure(f'NFSv4 {{ RecoveryRoot = "{self.records}"; {parameters} }}')
+        self.configure(f'NFSv4 {{ RecoveryRoot = "{self.records}"; Grace_Period = 10; {parameters} }}')
 
     def event(self, *arguments: str, **options: str) -> Ended:
         return self.run(
@@ -120,6 +120,25 @@ def test_a_mount_that_keeps_lockd_running_is_reported(nfs: Nfs, monkeypatch: pyt
     monkeypatch.setattr(mounts, "table", lambda _file: table)
     (complaint,) = Kernel(Event("check", (), nfs.base, nfs.state, {})).complaints()
     assert complaint.startswith("the NFSv3 mount '/a' keeps lockd running")
+
+
+def test_the_kernels_server_is_restarted_when_its_grace_period_gets_old(
+    nfs: Nfs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
+    kernel = Kernel(Event("reclaim", (), nfs.base, nfs.state, {"CTDB_SERVICE_MANAGER": "systemd"}))
+    kernel.start_nfs()
+    life = kernel.life()
+    os.utime(nfs.state / "60.nfs" / "kernel-life", (0, 0))
+    kernel.renew_grace()
+    kernel.renew_grace()
+    assert [call.split()[0] for call in nfs.units()] == ["start", "stop", "start"]
+    assert kernel.life() == life, "another life would begin another epoch, and another wait"
+
+
+def test_a_short_grace_period_is_advised(nfs: Nfs) -> None:
+    nfs.configure("NFSv4 { Server_Scope = a; }")
+    assert "set 'Grace_Period = 10'" in nfs.event("check").said
 
 
 def test_a_port_mapper_that_does_not_run_is_started(nfs: Nfs) -> None:

@@ -126,7 +126,7 @@ def test_a_client_without_an_address_is_reported(nlm: Nlm) -> None:
 
 def test_other_requests_of_statd_are_refused(nlm: Nlm) -> None:
     assert nlm.statd("unmount", "192.0.2.9").said == (
-        "cannot do 'unmount': it must be add-client, del-client, notify or watch\n"
+        "cannot do 'unmount': it must be add-client, del-client, notify, reclaim or watch\n"
     )
 
 
