@@ -59,10 +59,14 @@ def run(event: Event) -> None:
             event.warnings.append(str(error))
         sentinels = Sentinels(event, server.sentinels if timeout_s else lambda _role: [])
         steps = (sentinels.step, Reclaims(event, server, sentinels, timeout_s).step)
-        threads = [threading.Thread(target=_repeat, args=(event, step), daemon=True) for step in steps]
+        ended = threading.Event()
+        threads = [threading.Thread(target=_repeat, args=(event, step, ended), daemon=True) for step in steps]
         for thread in threads:
             thread.start()
-        _extend_grace(event, server, daemon, threads)
+        try:
+            _extend_grace(event, server, daemon, threads)
+        finally:
+            ended.set()
 
 
 class Sentinels:
@@ -265,17 +269,18 @@ def _extend_grace(event: Event, server: Server, daemon: Connection, threads: lis
         while event.warnings:
             line = event.warnings.pop(0)
             with suppress(OSError), nfs_grace.path(event, "log").open("a", encoding="utf-8") as log:
-                print(f"at {time.strftime('%T')}: {line}", file=log)
+                log.write(f"at {time.strftime('%T')}: {line}\n")
 
 
-def _repeat(event: Event, step: Callable[[float], None]) -> None:
+def _repeat(event: Event, step: Callable[[float], None], ended: threading.Event) -> None:
+    """Poll: neither the lock manager nor the database tells of a change."""
     last_error = ""
-    while True:
+    while not ended.is_set():
         try:
             step(time.monotonic())
-            time.sleep(_STEP_S)
+            ended.wait(_STEP_S)
         except (CtdbpyError, OSError) as error:
             if str(error) != last_error:
                 event.warnings.append(f"{error}; will retry")
             last_error = str(error)
-            time.sleep(_RETRY_S)
+            ended.wait(_RETRY_S)
