@@ -119,8 +119,9 @@ def await_text(
     """Read a file until it has this text; None waits for its end. Returns the seconds, None on timeout."""
     began_s = time.monotonic()
     while True:
-        found = read_open(state, file=file, size=len(text or "")) if is_open else read(state, file=file)
+        # Before the read: one that is slow, but right, has seen no old data.
         now_s = time.monotonic()
+        found = read_open(state, file=file, size=len(text or "")) if is_open else read(state, file=file)
         if found == text:
             return now_s - began_s
         if now_s - began_s > limit_s:
