@@ -48,6 +48,8 @@ class Served:
             flavour,
             events=True,
             scripts=("50.samba",) if flavour == "ctdbpy" else (),
+            # This benchmark measures moves of addresses. benchmarks/clients measures the restart of smbd.
+            options={"CTDB_SERVICE_RESTARTS": "0"},
             public_addresses=[f"{address}/24" for address in ADDRESSES],
             cluster_lock=False,
             fencing=fencing,

@@ -80,19 +80,22 @@ def run(
     return finished
 
 
-def leave_running(argv: Sequence[str]) -> None:
-    """Start a command that goes on after the event. The command itself has to limit its time."""
+def leave_running(argv: Sequence[str], *, pass_fds: Sequence[int] = ()) -> int:
+    """Start a command that goes on after the event, and return its pid. It has to limit its time itself."""
     try:
-        subprocess.Popen(
+        process = subprocess.Popen(
             argv,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             # The event's process group is killed when the event takes too long or is cancelled.
             start_new_session=True,
-        ).returncode = 0  # marks it as ended: Popen would warn at exit that it still runs
+            pass_fds=pass_fds,
+        )
     except OSError as error:
         raise CheckError(f"cannot run '{argv[0]}': {error.strerror}") from None
+    process.returncode = 0  # marks it as ended: Popen would warn at exit that it still runs
+    return process.pid
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:

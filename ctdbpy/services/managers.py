@@ -36,6 +36,9 @@ _LOOK_PAUSE_S: Final = 0.05
 _END_LIMIT_S: Final = 10.0
 _KILL_LIMIT_S: Final = 3.0
 _TURN_LIMIT_S: Final = 2.0
+_SHOW_LIMIT_S: Final = 3.0
+#: How long systemd may take to notice that a process has ended.
+_REAP_LIMIT_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +71,7 @@ def stop(event: Event, daemon: Daemon) -> None:
 
     Does nothing if none runs. Raises ServiceError.
     """
+    _end_supervision(event, daemon)
     if is_systemd(event):
         _stop_unit(daemon)
         return
@@ -77,6 +81,7 @@ def stop(event: Event, daemon: Daemon) -> None:
 
 def restart(event: Event, daemon: Daemon) -> None:
     """Stop the daemon if it runs, and start it. Raises ServiceError."""
+    _end_supervision(event, daemon)
     if is_systemd(event):
         _stop_unit(daemon)
         _systemctl("start", daemon)
@@ -136,14 +141,46 @@ def main_process(daemon: Daemon) -> int | None:
     None if none runs.
     """
     running = processes(daemon)
-    if daemon.pid_file is not None:
-        try:
-            noted = int(daemon.pid_file.read_text(encoding="ascii"))
-        except (OSError, ValueError):
-            noted = 0
-        if noted in running:
-            return noted
+    if (noted := _read_pid_file(daemon)) in running:
+        return noted
     return next((pid for pid in running if _parent(pid) not in running), None)
+
+
+def reported_pid(event: Event, daemon: Daemon) -> int | None:
+    """The main process according to systemd or the pid file, None if that has ended. Raises ServiceError.
+
+    Unlike `main_process`, this is never a child that has outlived its parent.
+    """
+    pid = int(_properties(daemon).get("MainPID", 0)) if is_systemd(event) else _read_pid_file(daemon)
+    with suppress(OSError):
+        if _is_of(str(pid), daemon.process):
+            return pid
+    return None
+
+
+def has_crashed(event: Event, daemon: Daemon) -> bool:
+    """Whether the main process has ended although it was not asked to. Raises ServiceError."""
+    if not is_systemd(event):
+        # A daemon that ends in order deletes its pid file.
+        return _read_pid_file(daemon) != 0 and reported_pid(event, daemon) is None
+    until_s = time.monotonic() + _REAP_LIMIT_S
+    while (unit := _properties(daemon)).get("MainPID") != "0":
+        if reported_pid(event, daemon) is not None or time.monotonic() >= until_s:
+            return False
+        select.select([], [], [], _LOOK_PAUSE_S)
+    # A unit also fails if its process crashes or is killed during `systemctl stop`.
+    was_stopping = int(unit["ActiveExitTimestampMonotonic"]) < int(unit["ExecMainExitTimestampMonotonic"])
+    return unit["Result"] in ("oom-kill", "watchdog") or (unit["Result"] != "success" and not was_stopping)
+
+
+def start_ticks(pid: int) -> int:
+    """When a process started, in clock ticks since the boot. Raises OSError."""
+    return int(_status(pid)[19])
+
+
+def supervision_file(event: Event, daemon: Daemon) -> Path:
+    """The note of supervisor.py about a daemon. Without it the daemon is not restarted."""
+    return event.state / "supervised" / daemon.process
 
 
 def is_systemd(event: Event) -> bool:
@@ -176,6 +213,12 @@ def _turn(event: Event, daemon: Daemon) -> Iterator[None]:
             # Poll, because waiting for the lock itself has no time limit.
             select.select([], [], [], _LOOK_PAUSE_S)
         yield
+
+
+def _end_supervision(event: Event, daemon: Daemon) -> None:
+    """Keep the supervisor from taking our own SIGKILL for a crash."""
+    with suppress(OSError):
+        supervision_file(event, daemon).unlink()
 
 
 def _start(daemon: Daemon) -> None:
@@ -223,6 +266,20 @@ def _stop_unit(daemon: Daemon) -> None:
 
 def _systemctl(verb: str, daemon: Daemon) -> None:
     commands.run(["systemctl", verb, _unit(daemon)], timeout_s=_COMMAND_LIMIT_S)
+
+
+def _properties(daemon: Daemon) -> dict[str, str]:
+    names = "MainPID,Result,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic"
+    shown = commands.run(["systemctl", "show", f"--property={names}", _unit(daemon)], timeout_s=_SHOW_LIMIT_S)
+    return dict(line.partition("=")[::2] for line in shown.output.splitlines())
+
+
+def _read_pid_file(daemon: Daemon) -> int:
+    """The number in the daemon's pid file, or 0."""
+    try:
+        return int(daemon.pid_file.read_text(encoding="ascii")) if daemon.pid_file else 0
+    except (OSError, ValueError):
+        return 0
 
 
 def _unit(daemon: Daemon) -> str:

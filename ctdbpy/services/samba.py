@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services import addresses, checks, managers, shares, smb_probe, tool
+from ctdbpy.services import addresses, checks, managers, shares, smb_probe, supervisor, tool
 from ctdbpy.services.event import Event
 from ctdbpy.services.managers import Daemon
 from ctdbpy.services.samba_configuration import KeptConfiguration, SambaConfiguration
 from ctdbpy.services.shares import Sharing
+from ctdbpy.services.supervisor import Supervised
 
 _SMBD: Final = Daemon(("smbd", "smb"), ("smbd", "-D"), "smbd", Path("/run/samba/smbd.pid"), listens=True)
 _PORT_MAX: Final = 65535
@@ -36,7 +37,9 @@ def run(event: Event) -> None:
             _kept(event).forget()
             managers.reload(event, smbd)
         case "monitor":
-            _monitor(event, smbd)
+            supervisor.monitor(event, _supervised(event, smbd), lambda: _monitor(event, smbd))
+        case supervisor.ENDED:
+            supervisor.handle_end(event, _supervised(event, smbd))
         case shares.WATCH:
             shares.watch_mounts(event, _sharing(event, smbd))
         case _:
@@ -99,6 +102,13 @@ def _sharing(event: Event, smbd: Daemon) -> Sharing:
         restart=lambda: managers.restart(event, smbd),
         refuses_missing=True,
     )
+
+
+def _supervised(event: Event, smbd: Daemon) -> Supervised:
+    def start() -> None:
+        shares.start_if_mounted(event, _sharing(event, smbd), lambda: managers.start(event, smbd))
+
+    return Supervised("50.samba", smbd, start)
 
 
 def _check(event: Event, smbd: Daemon, configuration: SambaConfiguration | None) -> None:

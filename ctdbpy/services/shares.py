@@ -72,6 +72,15 @@ def before_start(event: Event, sharing: Sharing) -> None:
             raise ServiceError(f"{sharing.server} is not started: {reason}")
 
 
+def start_if_mounted(event: Event, sharing: Sharing, start: Callable[[], None]) -> None:
+    """Start a server that has crashed. Raises ServiceError instead if `guard` would stop it."""
+    with checks.locked(_directory(event, sharing) / "mounts.lock"):
+        reason, must_stop = _find_unmounted(event, sharing)
+        if must_stop:
+            raise ServiceError(reason)
+        start()
+
+
 def guard(event: Event, sharing: Sharing) -> None:
     """Stop the server while a share's file system is not mounted, and start it when the mount is back.
 

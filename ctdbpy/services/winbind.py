@@ -7,11 +7,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.services import checks, commands, managers
+from ctdbpy.services import checks, commands, managers, supervisor
 from ctdbpy.services.event import Event
 from ctdbpy.services.managers import Daemon
+from ctdbpy.services.supervisor import Supervised
 
 _WINBINDD: Final = Daemon(("winbind",), ("winbindd", "-D"), "winbindd", Path("/run/samba/winbindd.pid"))
+_PING: Final = ("wbinfo", "--ping")
+_READY_TIMEOUT_S: Final = 2.0
 
 
 def run(event: Event) -> None:
@@ -26,9 +29,22 @@ def run(event: Event) -> None:
         case "reload":
             managers.reload(event, winbindd)
         case "monitor":
-            with checks.waiting(
-                event, lambda: "winbindd's answer", lambda: managers.check_not_stopped(winbindd)
-            ):
-                commands.run(["wbinfo", "--ping"], timeout_s=None)
+            supervisor.monitor(event, _supervised(event, winbindd), lambda: _check(event, winbindd))
+        case supervisor.ENDED:
+            supervisor.handle_end(event, _supervised(event, winbindd))
         case _:
             pass  # other events do not concern it
+
+
+def _supervised(event: Event, winbindd: Daemon) -> Supervised:
+    return Supervised(
+        "49.winbind",
+        winbindd,
+        start=lambda: managers.start(event, winbindd),
+        check_ready=lambda: commands.run(_PING, timeout_s=_READY_TIMEOUT_S),
+    )
+
+
+def _check(event: Event, winbindd: Daemon) -> None:
+    with checks.waiting(event, lambda: "winbindd's answer", lambda: managers.check_not_stopped(winbindd)):
+        commands.run(_PING, timeout_s=None)

@@ -32,7 +32,7 @@ class Served:
             lab,
             "ctdbpy",
             scripts=["50.samba"],
-            options={"CTDB_SAMBA_CHECK_TIMEOUT": "5"},
+            options={"CTDB_SAMBA_CHECK_TIMEOUT": "5", "CTDB_SERVICE_RESTARTS": "1"},
             public_addresses=[f"{address}/24" for address in ADDRESSES],
             tunables={"MonitorInterval": 2},
             cluster_lock=False,
@@ -181,7 +181,16 @@ def test_a_share_that_goes_on_hanging_makes_the_node_unhealthy_and_blocks_only_o
     served.settle()
 
 
-def test_a_killed_smbd_loses_its_addresses_until_it_is_started(served: Served) -> None:
+def test_a_killed_smbd_loses_its_addresses_only_when_no_restart_is_left(served: Served) -> None:
+    held, log = served.on_host("n2"), served.cluster.log("n2")
+    before = len(log.read_text())
+    served.lab.run("n2", ["pkill", "-KILL", "smbd"], timeout_s=10)
+    wait_until(
+        "smbd is restarted", lambda: "smbd has crashed; restarts" in log.read_text(), timeout_s=LIMIT_S
+    )
+    served.check_served()
+    assert served.on_host("n2") == held
+    assert "UNHEALTHY" not in log.read_text()[before:]
     served.lab.run("n2", ["pkill", "-KILL", "smbd"], timeout_s=10)
     served.wait_sick("n2", "cannot reach smbd: nothing listens on TCP port 445")
     served.samba.start("n2")

@@ -196,7 +196,7 @@ class LocalStage(Stage):
         return self.store
 
     def kill_smbd(self, host: str) -> None:
-        """Kill Samba on a node. As on a node without a service manager, nothing starts it again."""
+        """Kill Samba on a node. 50.samba restarts it, unless that has happened too often."""
         self.lab.run(host, ["pkill", "-KILL", "-x", "smbd"], timeout_s=LIMIT_S, check=False)
         self._without_smbd.add(host)
 
@@ -212,5 +212,5 @@ class LocalStage(Stage):
             self.cluster.start(host)
         if host in self._without_smbd:
             self._without_smbd.remove(host)
-            self._samba.start(host)
+            self._samba.start(host)  # A second smbd ends by itself.
         self.wait_spread()
