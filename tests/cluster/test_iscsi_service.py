@@ -14,11 +14,13 @@ from typing import Any, Final
 
 import pytest
 
+from ctdbpy.client.connection import DEFAULT_SOCKET, Connection
 from ctdbpy.config.iscsi_targets import parse
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.lab import HostProcess
 from ctdbpy.lab.services import Cluster
 from ctdbpy.services.iscsi import stgt
+from ctdbpy.wire.controls import Control
 
 _ROOT: Final = str(Path(__file__).resolve().parents[2])
 ADDRESSES: Final = ["10.78.0.200", "10.78.0.201", "fd00:78::202"]
@@ -376,6 +378,19 @@ def test_a_tgtd_that_dies_is_restarted_on_its_node(stage: Stage) -> None:
     writer.stop()
     assert stage.wait_served(address) == host
     assert writer.ask("verify") == "done"
+
+
+@pytest.mark.long
+def test_a_tgtd_that_cannot_be_restarted_loses_its_address_before_the_next_check(stage: Stage) -> None:
+    address = ADDRESSES[0]
+    host = stage.wait_served(address)
+    stage.cluster.tool(host, "setvar", "MonitorInterval", "3600")
+    with Connection(stage.lab.path(host, DEFAULT_SOCKET)) as daemon:
+        for _ in range(9):  # Each check doubles the time to the next one.
+            daemon.ask(Control.CHECK_HEALTH)
+    stage.lab.shell(host, "mount --bind /bin/false $(command -v tgtd)")
+    stage.lab.run(host, ["kill", "-KILL", str(stage.post(host, address)["pid"])], timeout_s=20)
+    stage.wait_served(address, but=host)
 
 
 @pytest.mark.long

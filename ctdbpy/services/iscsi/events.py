@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from ctdbpy.config.iscsi_targets import Declaration, Target
 
 _UPSTREAM: Final = "CTDB_START_ISCSI_SCRIPTS"
-#: After this many failures in a row of a tgtd, `monitor` fails.
-FAILURES_MAX: Final = 3
 #: Limit for the keeper's order `load`, which may end the tgtds of changed addresses, one after the other.
 LOAD_LIMIT_S: Final = 20.0
 _UNKNOWN: Final = {"phase": "unknown", "standing": False}
@@ -189,7 +187,7 @@ def _check_post(
                 f"cannot serve '{address}': it is on this node, but was released; run 'ctdb ipreallocate'"
             )
         case "serving":
-            if post["failures"] >= FAILURES_MAX:
+            if post["failures"] >= orders.FAILURES_MAX:
                 raise ServiceError(
                     f"cannot serve '{address}' reliably: its tgtd failed {post['failures']} times in a row"
                 )

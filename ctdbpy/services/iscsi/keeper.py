@@ -44,6 +44,7 @@ from ctdbpy.host.children import Children
 from ctdbpy.host.connections import FAMILY as SOCKET_FAMILY
 from ctdbpy.host.connections import list_sockets
 from ctdbpy.host.netlink import Netlink
+from ctdbpy.services.iscsi.orders import FAILURES_MAX
 from ctdbpy.services.iscsi.posts import Phase, Post
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.wire import controls, packets
@@ -82,6 +83,8 @@ class Keeper:
         self._ended = asyncio.Event()
         self._loading = asyncio.Lock()
         self._news = asyncio.Event()
+        self._protocol = _Daemon(self._ended)
+        self._is_failing = False
 
     async def run(self, is_ready: Callable[[], None]) -> None:
         """Work until the daemon has gone, then end all tgtds."""
@@ -90,7 +93,7 @@ class Keeper:
             lambda _loop, context: _crash(context["message"], context.get("exception"))
         )
         loop.add_reader(self._events, self._addresses_changed)
-        _, daemon = await loop.create_connection(lambda: _Daemon(self._ended), sock=self._daemon)
+        _, daemon = await loop.create_connection(lambda: self._protocol, sock=self._daemon)
         control = self._directory / "control"
         control.unlink(missing_ok=True)
         server = await asyncio.start_unix_server(self._serve, control, limit=LINE_BYTES_MAX)
@@ -187,9 +190,13 @@ class Keeper:
         }
 
     def _heard(self, text: str) -> None:
-        """Log a post's change of phase, and look for connections soon."""
+        """Log a post's change of phase, and look for connections soon. Report a crash loop at once."""
         _log(text)
         self._news.set()
+        is_failing = any(post.is_wanted and post.failures >= FAILURES_MAX for post in self._posts.values())
+        if is_failing and not self._is_failing and not self._protocol.is_behind:
+            self._protocol.request_check()
+        self._is_failing = is_failing
 
     # -- connections: the next node of an address tickles their initiators -------------------------
 
@@ -268,7 +275,11 @@ class _Daemon(asyncio.Protocol):
         """
         self._send(Control.TCP_CLIENT_PASSED, connection)
 
-    def _send(self, control: Control, connection: Connection, reqid: int = 0) -> None:
+    def request_check(self) -> None:
+        """Ask for a `monitor` event now. Samba's daemon does not know this control."""
+        self._send(Control.CHECK_HEALTH, None)
+
+    def _send(self, control: Control, connection: Connection | None, reqid: int = 0) -> None:
         assert self._transport is not None, "callers check is_behind first"
         flags = 0 if reqid else ControlFlag.NOREPLY
         data = controls.encode_request(control, connection)

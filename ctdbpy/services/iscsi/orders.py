@@ -18,6 +18,8 @@ from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
 
+#: After this many failures in a row of a tgtd, `monitor` fails.
+FAILURES_MAX: Final = 3
 #: How long a keeper may take to start, and to answer.
 START_LIMIT_S: Final = 15.0
 ANSWER_LIMIT_S: Final = 5.0
