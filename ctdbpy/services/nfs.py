@@ -11,10 +11,10 @@ from typing import Final
 
 from ctdbpy.config.nfs_checks import Check
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services import addresses, nfs_checks, nfs_grace, shares
+from ctdbpy.services import addresses, ganesha_restart, nfs_checks, nfs_grace, shares, supervisor
 from ctdbpy.services.checks import checking, locked
 from ctdbpy.services.event import Event
-from ctdbpy.services.nfs_server import Offer, Server, foreign_callout, server_of
+from ctdbpy.services.nfs_server import Ganesha, Offer, Server, foreign_callout, server_of
 from ctdbpy.services.shares import Sharing
 
 FORWARDING: Final = "61.nlm-forward.script"
@@ -48,6 +48,12 @@ def run(event: Event) -> None:
         case "ipreallocated":
             nfs_grace.end_hold(event, nfs_grace.TAKEOVER)
             tell_clients(event, server_of(event))
+        case supervisor.ENDED if service := _supervised(event):
+            supervisor.handle_end(event, service)
+        case ganesha_restart.RECLAIM:
+            ganesha_restart.begin_reclaim(event, state_of(event) / "hosted")
+        case "monitor" if service := _supervised(event):
+            supervisor.monitor(event, service, lambda: _monitor(event, server_of(event)))
         case "monitor":
             _monitor(event, server_of(event))
         case shares.WATCH:
@@ -243,6 +249,14 @@ def _sharing(server: Server) -> Sharing:
         stop=server.stop_nfs,
         restart=restart,
     )
+
+
+def _supervised(event: Event) -> supervisor.Supervised | None:
+    """None for the kernel's server, which has no process that could crash."""
+    server = server_of(event)
+    if not isinstance(server, Ganesha):
+        return None
+    return ganesha_restart.supervised(event, server, _sharing(server))
 
 
 def _monitor(event: Event, server: Server) -> None:

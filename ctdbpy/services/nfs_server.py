@@ -317,6 +317,11 @@ class Ganesha(Server):
         self._daemon = Daemon(("nfs-ganesha", "ganesha"), command, "ganesha.nfsd", pid_file)
         self._log = Path(log)
 
+    @property
+    def daemon(self) -> Daemon:
+        """Its program and unit."""
+        return self._daemon
+
     def start_nfs(self) -> None:
         self._log.parent.mkdir(parents=True, exist_ok=True)
         managers.start(self.event, self._daemon)

@@ -199,6 +199,14 @@ def test_a_kernels_client_of_nfsv4_keeps_its_lock_when_its_address_moves(nfs: Nf
                 timeout_s=2 * LIMIT_S,
                 pause_s=1,
             )
+        # It also keeps it when its server crashes, and the other nodes begin a grace period for that.
+        grace = nfs.lab.path(held.b, "/var/lib/ctdb/scripts/60.nfs/grace")
+        grace.unlink()
+        nfs.lab.run(held.c, ["pkill", "-KILL", "-x", "ganesha.nfsd"], timeout_s=LIMIT_S)
+        wait_until("another node begins a grace period", grace.exists, timeout_s=LIMIT_S)
+        more = written() + 2
+        wait_until("the guest writes on", lambda: written() >= more, timeout_s=2 * LIMIT_S, pause_s=1)
+        assert nfs.places()[held.address_c] == held.c
         guest.run("kill $(pidof python3); umount /mnt", timeout_s=LIMIT_S)
     finally:
         guest.close()
@@ -306,8 +314,23 @@ def test_after_the_lock_node_is_disabled_clients_can_reclaim_their_locks(nfs: Nf
 
 
 @pytest.mark.long
+def test_a_crashed_server_is_restarted_and_its_clients_reclaim(nfs: NfsCluster, held: Held) -> None:
+    places, log = nfs.places(), nfs.cluster.log(held.lock_node)
+    before = len(log.read_text())
+    held.holder.ask("forget_notices")
+    nfs.lab.run(held.lock_node, ["pkill", "-KILL", "-x", "ganesha.nfsd"], timeout_s=LIMIT_S)
+    held.told()
+    assert held.thief.ask(*held.steal()) == "grace"
+    assert held.holder.ask(*held.claim()) == "granted"
+    assert (nfs.lock_node(), nfs.places()) == (held.lock_node, places)
+    assert "UNHEALTHY" not in log.read_text()[before:]
+
+
+@pytest.mark.long
 def test_after_a_server_crash_another_node_is_the_lock_node(nfs: NfsCluster, held: Held) -> None:
     lock_node = nfs.lock_node(held.b)
+    nfs.lab.shell(lock_node, "echo CTDB_SERVICE_RESTARTS=0 >>/etc/ctdb/script.options")
+    nfs.cluster.tool(lock_node, "ipreallocate")  # This ends a `monitor` event that has the old options.
     held.holder.ask("forget_notices")
     nfs.lab.run(lock_node, ["pkill", "-KILL", "-x", "ganesha.nfsd"], timeout_s=LIMIT_S)
     wait_until("another lock node", lambda: nfs.lock_node(held.b) != lock_node, timeout_s=LIMIT_S)
@@ -340,3 +363,8 @@ def test_without_a_lock_node_locks_move_with_their_address(nfs: NfsCluster, held
     assert nfs.places()[held.address_b] != place
     assert held.holder.ask(*lock, True) == "granted"
     assert held.thief.ask(*lock, False) in ("grace", "denied")
+    # They also outlive a crash of the server.
+    held.holder.ask("forget_notices")
+    nfs.lab.run(nfs.places()[held.address_b], ["pkill", "-KILL", "-x", "ganesha.nfsd"], timeout_s=LIMIT_S)
+    held.told()
+    assert held.holder.ask(*lock, True) == "granted"
