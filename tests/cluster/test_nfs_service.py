@@ -199,11 +199,8 @@ def test_a_kernels_client_of_nfsv4_keeps_its_lock_when_its_address_moves(nfs: Nf
                 timeout_s=2 * LIMIT_S,
                 pause_s=1,
             )
-        # It also keeps it when its server crashes, and the other nodes begin a grace period for that.
-        grace = nfs.lab.path(held.b, "/var/lib/ctdb/scripts/60.nfs/grace")
-        grace.unlink()
+        # It also keeps the lock when its server crashes.
         nfs.lab.run(held.c, ["pkill", "-KILL", "-x", "ganesha.nfsd"], timeout_s=LIMIT_S)
-        wait_until("another node begins a grace period", grace.exists, timeout_s=LIMIT_S)
         more = written() + 2
         wait_until("the guest writes on", lambda: written() >= more, timeout_s=2 * LIMIT_S, pause_s=1)
         assert nfs.places()[held.address_c] == held.c
@@ -317,11 +314,14 @@ def test_after_the_lock_node_is_disabled_clients_can_reclaim_their_locks(nfs: Nf
 def test_a_crashed_server_is_restarted_and_its_clients_reclaim(nfs: NfsCluster, held: Held) -> None:
     places, log = nfs.places(), nfs.cluster.log(held.lock_node)
     before = len(log.read_text())
+    grace = nfs.lab.path(held.b, "/var/lib/ctdb/scripts/60.nfs/grace")
+    grace.unlink(missing_ok=True)
     held.holder.ask("forget_notices")
     nfs.lab.run(held.lock_node, ["pkill", "-KILL", "-x", "ganesha.nfsd"], timeout_s=LIMIT_S)
     held.told()
     assert held.thief.ask(*held.steal()) == "grace"
     assert held.holder.ask(*held.claim()) == "granted"
+    wait_until("another node has run 'startipreallocate'", grace.exists, timeout_s=LIMIT_S)
     assert (nfs.lock_node(), nfs.places()) == (held.lock_node, places)
     assert "UNHEALTHY" not in log.read_text()[before:]
 

@@ -191,6 +191,7 @@ def test_a_killed_smbd_loses_its_addresses_only_when_no_restart_is_left(served: 
     served.check_served()
     assert served.on_host("n2") == held
     assert "UNHEALTHY" not in log.read_text()[before:]
+    served.samba.start("n2")  # An administrator who starts it, too, does no harm.
     served.lab.run("n2", ["pkill", "-KILL", "smbd"], timeout_s=10)
     served.wait_sick("n2", "cannot reach smbd: nothing listens on TCP port 445")
     served.samba.start("n2")
