@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.core.leader.agreeing import Agreeing
+from ctdbpy.core.procedures import Promise
 from ctdbpy.sim.checkers import persistent_value
 from ctdbpy.sim.cluster import Cluster
 from ctdbpy.sim.lost_disks import HISTORY_FAULTS
@@ -194,6 +196,28 @@ def test_a_resumed_node_fetches_the_copy_of_the_node_that_was_stopped_last() -> 
     stage.serve(first)
     assert persistent_value(first) == persistent_value(last)
     assert stage.end() == [[], []]
+
+
+def test_a_start_fetches_from_a_stopped_node_what_an_unfinished_recovery_has_committed(monkeypatch) -> None:
+    stage = Stage(3)
+    cluster = stage.cluster
+    stale, *others = stage.nodes
+    monkeypatch.setattr(Agreeing, "change", lambda *_arguments: Promise())
+    stale.power_off()
+    wanted = len(cluster.lineage.acknowledged) + 3
+    stage.until(lambda: len(cluster.lineage.acknowledged) >= wanted)
+    for node in others:
+        assert node.node.state.is_recovering
+        node.power_off()
+    monkeypatch.undo()
+    stopped = others[0]
+    stopped.boot()
+    cluster.faults.set_stopped(stopped, True)
+    stage.until(lambda: stopped.node.state.is_inactive)
+    stale.boot()
+    stage.serve(stale)
+    assert persistent_value(stale) == persistent_value(stopped)
+    assert stage.end() == [[], [], []]
 
 
 def test_a_node_with_an_empty_disk_fetches_the_databases_of_a_stopped_node() -> None:

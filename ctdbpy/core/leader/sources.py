@@ -18,7 +18,7 @@ from ctdbpy.core.leader.control_round import ControlRound, Failed, decode_reply
 from ctdbpy.core.membership.profiles import HISTORIES
 from ctdbpy.core.records.descent import choose, compare
 from ctdbpy.core.records.histories import Histories
-from ctdbpy.core.records.rosters import holdings, up_to_date
+from ctdbpy.core.records.rosters import Standing, holdings, up_to_date
 from ctdbpy.core.requests import Reply
 from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
@@ -58,8 +58,13 @@ class Sources:
         self._fellows = set(state.membership.taken_in if state.membership.trusted_generations else ())
         present = holdings(state)
         inactive = [pnn for pnn, each in present.items() if pnn not in nodes and each.roster]
-        #: Banned or stopped nodes that have served, if no member is known to have the last commits.
-        self._inactive = [] if up_to_date(present).intersection(nodes) else inactive
+        last = up_to_date(present)
+        if holders := last.intersection(nodes):
+            # A recovery that never ended has left no roster, but may have had commits without these members.
+            is_start = all(present[pnn].standing is not Standing.RUNNING for pnn in holders)
+            inactive = [pnn for pnn in inactive if is_start and pnn in last]
+        #: Banned or stopped nodes that may have commits which no member has.
+        self._inactive = inactive
 
     async def maps_of_inactive(self) -> dict[int, Reply]:
         """By pnn: the databases of banned or stopped nodes that may have the best copies.
