@@ -35,14 +35,17 @@ _DAEMONS: Final = {"debian": "ctdbd", "ctdbpy": "ctdbpyd"}
 class Column:
     """One daemon on one stack. Its results, and the nodes' logs, are kept in a directory of its own."""
 
-    def __init__(self, wanted: StackSpec, flavour: str, tunables: Mapping[str, int]) -> None:
+    def __init__(
+        self, wanted: StackSpec, flavour: str, tunables: Mapping[str, int], has_driver: bool = False
+    ) -> None:
+        self._has_driver = has_driver
         self._spec = wanted
         self._flavour = flavour
         self._tunables = tunables
         self.versions = Stack(wanted, flavour).versions
         # With other versions or settings, a kept result does not count.
         parts = {"nodes": wanted.nodes, "fs": wanted.fs, "domain": wanted.domain, **self.versions, **tunables}
-        name = ",".join(f"{name}={value}" for name, value in parts.items())
+        name = ",".join(f"{name}={value}" for name, value in parts.items()) + ",storage-driver" * has_driver
         self._directory = _RESULTS / _DAEMONS[flavour] / name
 
     def result(self, fault: Fault) -> trial.Result | None:
@@ -53,7 +56,9 @@ class Column:
         kept = self._directory / fault.key
         shutil.rmtree(kept, ignore_errors=True)
         kept.mkdir(parents=True)
-        with Stack(self._spec, self._flavour, tunables=self._tunables) as stack:
+        with Stack(
+            self._spec, self._flavour, tunables=self._tunables, storage_driver=self._has_driver
+        ) as stack:
             try:
                 result = trial.measure(stack, fault)
             finally:
@@ -97,7 +102,9 @@ def _compare(wanted: StackSpec, rows: Sequence[Fault], given: argparse.Namespace
     rows = [fault for fault in rows if fault.fits(wanted)]
     tunables = dict(given.tunable)
     columns = {
-        flavour: Column(wanted, flavour, tunables if flavour == "ctdbpy" else {})
+        flavour: Column(wanted, flavour, tunables, given.storage_driver)
+        if flavour == "ctdbpy"
+        else Column(wanted, flavour, {})
         for flavour in ([given.only] if given.only else FLAVOURS)
     }
     for flavour, column in columns.items():
@@ -110,6 +117,8 @@ def _compare(wanted: StackSpec, rows: Sequence[Fault], given: argparse.Namespace
         return columns[flavour].result(fault) if flavour in columns else None
 
     facts = {**next(iter(columns.values())).versions, **tunables}
+    if given.storage_driver:
+        facts["storage driver"] = "on"
     heading = f"{wanted} ({', '.join(f'{name} {value}' for name, value in facts.items())})"
     results = {fault.title: (result("debian", fault), result("ctdbpy", fault)) for fault in rows}
     return f"{heading}\n\n{table.render(results)}"
@@ -145,6 +154,11 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument(
         "--tunable", action="append", default=[], type=_tunable, metavar="NAME=N", help="for ctdbpyd"
+    )
+    parser.add_argument(
+        "--storage-driver",
+        action="store_true",
+        help="ctdbpyd has the file system release lost nodes; on CephFS a paused node then does not return",
     )
     spec.add_options(parser)
     return parser

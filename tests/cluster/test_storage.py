@@ -41,7 +41,7 @@ _WRITE_NEW = 'os.pwrite(fd, b"new", 0); os.fsync(fd)'
 
 @contextmanager
 def nas(fs):
-    with Stack(_SPECS[fs], "ctdbpy", tunables={"PauseTolerance": 2}) as stack:
+    with Stack(_SPECS[fs], "ctdbpy", storage_driver=True, tunables={"PauseTolerance": 2}) as stack:
         stack.lab.shell("n0", _NO_TIMEOUTS[fs])
         stack.lab.wait_for("n0", "ctdbctl status --check")
         try:
@@ -95,7 +95,7 @@ def test_a_node_is_released_when_it_loses_power_but_not_when_its_daemon_ends(fs)
 
 
 def test_with_the_advised_settings_bricks_on_other_hosts_free_a_dead_nodes_locks():
-    with Stack(StackSpec(3, "4.22", "gluster-servers"), "ctdbpy") as stack:
+    with Stack(StackSpec(3, "4.22", "gluster-servers"), "ctdbpy", storage_driver=True) as stack:
         lab = stack.lab
         advised = remedy(["fuse.glusterfs"], "locks.silent").partition("otherwise: ")[2]
         lab.shell("fs0", _NO_TIMEOUTS["gluster"])

@@ -32,7 +32,8 @@ class Stack:
 
     Making the object downloads and builds what is missing (`images.prepare`). As a context manager, the NAS
     serves inside the block. `flavour`, `tunables` and `fencing` are those of `Cluster`. With ctdbpyd the
-    links between nodes use TLS and the file system has its storage driver, as after `ctdbctl cluster init`.
+    links between nodes use TLS, as after `ctdbctl cluster init`. `storage_driver`: ctdbpyd uses the one for
+    the file system.
     """
 
     def __init__(
@@ -46,6 +47,7 @@ class Stack:
         share: str = "share",
         tunables: Mapping[str, int] | None = None,
         fencing: bool = False,
+        storage_driver: bool = False,
     ) -> None:
         if not 1 <= spec.nodes <= _NODES_MAX:
             raise LabError(f"cannot build a stack of {spec.nodes} nodes: give 1 to {_NODES_MAX}")
@@ -74,7 +76,7 @@ class Stack:
             public_addresses=[f"{address}/24" for address in self.addresses],
             tunables=tunables,
             fencing=fencing,
-            storage_driver=kind.driver if flavour == "ctdbpy" else "",
+            storage_driver=kind.driver if storage_driver else "",
             priority=True,
             secure=flavour == "ctdbpy",
         )
