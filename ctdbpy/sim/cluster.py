@@ -253,6 +253,10 @@ class Cluster:
         # What is still on its way to another site may be lost several times.
         self.world.run(8.0 if self.network.remote else 2.0)
         self.come_to_rest()
+        if any(program.lives and program.asked_s is not None for program in self._programs):
+            # Its node has only just returned, and it is making its last request.
+            self.world.run(2.0)
+            self.come_to_rest()
         for checker in self.checkers:
             checker.at_rest()
 
