@@ -250,6 +250,11 @@ class Network:
         if old is not None and old.in_open and old.to_life == peer.life:
             # The peer has not noticed yet that the old connection is gone.
             self._tear_down(peer.pnn, node.pnn, "connected anew")
+        back = self._of(peer.pnn, node.pnn)
+        is_closing = back and back.to_life == node.life and not back.in_open and self._is_open(back, peer.pnn)
+        if is_closing and self._is_far(node.pnn, peer.pnn):
+            # A new connection cannot overtake the end of the old one, which is still on the WAN link.
+            self._tear_down(peer.pnn, node.pnn, "closed by the other side")
         connection = _Connection(node.pnn, peer.pnn, self._next_id, self._next_id + 1, node.life, peer.life)
         self._next_id += 2
         self._connections.setdefault(node.pnn, {})[peer.pnn] = connection
