@@ -20,6 +20,7 @@ from ctdbpy.config.importing import import_files, import_nodes
 from ctdbpy.config.locks import read_deprecated_lock, read_lock
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.script_options import parse_script_options, script_options_text
+from ctdbpy.config.storage import read_storage_driver
 from ctdbpy.config.table import SETTINGS
 from ctdbpy.config.values import (
     read_automatic,
@@ -126,6 +127,8 @@ SAMPLES = {
     read_quorum: ("auto", "majority", "none"),
     read_link_security: ("allow", "Prefer", "require"),
     read_transport: ("tcp",),
+    # A driver cannot be combined with each quorum.
+    read_storage_driver: ("none", "None"),
     read_port: ("4380", "0x1000"),
     read_log_location: ("file:/log", "syslog", "syslog:udp", "file:"),
 }
