@@ -80,14 +80,17 @@ class Comparison:
         self._want_run = want_run
         self._case: _Case | None = None
         self._procedure: Procedure[None] | None = None
-        #: By pnn: when the node became unhealthy, if no node has recovered since.
+        #: By pnn: when the node became unhealthy, if no flag has changed since, except by further failures.
         self._failed_s: dict[int, float] = {}
 
     def flags_changed(self, old: Sequence[NodeFlag], new: Sequence[NodeFlag]) -> None:
         """The flags of all nodes, before and after a change. They are empty while this node does not lead."""
         self._discard()
         changes = list(zip(old, new, strict=False))
-        if not changes or any(before & ~after & NodeFlag.UNHEALTHY for before, after in changes):
+        if not changes or any(
+            after not in (before, before | NodeFlag.UNHEALTHY) for before, after in changes
+        ):
+            # The checks begin again, and would not show for how long they have hung already.
             self._failed_s.clear()
             return
         for pnn, (before, after) in enumerate(changes):

@@ -135,6 +135,25 @@ def test_after_checks_that_had_to_wait_the_failed_node_is_checked_again(is_share
     cluster.check_hosted()
 
 
+def test_after_checks_that_began_again_the_failed_node_is_checked_again() -> None:
+    cluster = settled()
+    for pnn in (1, 2):
+        cluster.nodes[pnn].hold_events = True
+    fail(cluster, 0)
+    check(cluster, 0)
+    cluster.advance(0.7)
+    cluster.send(2, Control.DISABLE_NODE)
+    cluster.advance(0.1)
+    mend(cluster, 0)
+    for pnn in (1, 2):
+        harness = cluster.nodes[pnn]
+        harness.hold_events = False
+        for event in list(harness.events):
+            cluster.give(pnn, EventEnded(event.event_id, 0))
+    cluster.advance(5)
+    assert not of_kind(cluster.nodes[0].effects, RemoveAddress)
+
+
 def test_a_node_whose_check_hangs_neither_gets_addresses_nor_holds_up_the_others() -> None:
     cluster = settled()
     cluster.nodes[2].hold_events = True
