@@ -24,6 +24,10 @@ class LineageChecker(Checker):
     def disk_lost(self, node: SimNode) -> None:
         nodes = self.history.nodes
         self._destroyed |= self.missing([*_copies(nodes), *_kept(nodes)])
+        if (count := node.local_disk.acknowledged) is not None:
+            # A commit that was under way at the snapshot is unfinished again.
+            others = _copies([each for each in nodes if each is not node])
+            self._destroyed |= self.missing([*others, *_kept(nodes)]) & {*self.lineage.acknowledged[count:]}
 
     def missing(self, contents: Iterable[Mapping[bytes, bytes]]) -> set[int]:
         """The acknowledged commits that none of these copies has, although some disk should."""

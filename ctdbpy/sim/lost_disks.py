@@ -54,7 +54,9 @@ class LostDisks:
     def take_snapshots(self) -> None:
         """Note what each disk holds now, for `old_disk`."""
         for node in self._cluster.nodes:
-            self._snapshots.setdefault(node.pnn, []).append(node.local_disk.snapshot())
+            snapshot = node.local_disk.snapshot()
+            snapshot.acknowledged = len(self._cluster.lineage.acknowledged)
+            self._snapshots.setdefault(node.pnn, []).append(snapshot)
 
     def empty_disk(self, node: SimNode) -> None:
         """A node restarts with a new disk."""

@@ -22,10 +22,12 @@ class LocalDisk:
     history: str = ""
     #: Kept copies, by file name.
     kept: dict[str, dict[bytes, bytes]] = field(default_factory=dict)
+    #: Of a disk that was rolled back: how many commits had been acknowledged at its snapshot.
+    acknowledged: int | None = None
 
     def snapshot(self) -> LocalDisk:
         """A copy that later writes do not change."""
-        return LocalDisk(dict(self.databases), self.history, dict(self.kept))
+        return LocalDisk(dict(self.databases), self.history, dict(self.kept), self.acknowledged)
 
 
 class MemoryRecords(Engine):
