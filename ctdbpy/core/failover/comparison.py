@@ -80,17 +80,14 @@ class Comparison:
         self._want_run = want_run
         self._case: _Case | None = None
         self._procedure: Procedure[None] | None = None
-        #: By pnn: when the node became unhealthy, if no flag has changed since, except by further failures.
+        #: By pnn: when the node became unhealthy, if no node has recovered and no comparison has begun since.
         self._failed_s: dict[int, float] = {}
 
     def flags_changed(self, old: Sequence[NodeFlag], new: Sequence[NodeFlag]) -> None:
         """The flags of all nodes, before and after a change. They are empty while this node does not lead."""
         self._discard()
         changes = list(zip(old, new, strict=False))
-        if not changes or any(
-            after not in (before, before | NodeFlag.UNHEALTHY) for before, after in changes
-        ):
-            # The checks begin again, and would not show for how long they have hung already.
+        if not changes or any(before & ~after & NodeFlag.UNHEALTHY for before, after in changes):
             self._failed_s.clear()
             return
         for pnn, (before, after) in enumerate(changes):
@@ -137,6 +134,8 @@ class Comparison:
         )
         state.log(LogLevel.INFO, text)
         fresh = {pnn for pnn, at_s in self._failed_s.items() if case.began_s - at_s <= JUST_FAILED_S}
+        # Checks that begin again, as after a recovery, would not show for how long they have hung already.
+        self._failed_s = {}
         better = await self._ask(case.targets, (CheckResult.GOOD, CheckResult.DELAYED))
         if CheckResult.DELAYED in better.values() or not case.sources <= fresh:
             case.worse = frozenset(await self._ask(case.sources, (CheckResult.BAD,)))
