@@ -305,8 +305,8 @@ TABLE: tuple[Mutant, ...] = (
         for name, patch, first in (
             ("each node goes by its own files", mistakes.each_node_goes_by_its_own_files, 1),
             ("the old rule is not asked", mistakes.the_old_rule_is_not_asked, 78),
-            ("nodes that are away are not waited for", mistakes.nodes_that_are_away_are_not_waited_for, 5),
-            ("who has no records yet counts", mistakes.who_has_no_records_yet_counts, 71),
+            ("nodes that are away are not waited for", mistakes.nodes_that_are_away_are_not_waited_for, 44),
+            ("who has no records yet counts", mistakes.who_has_no_records_yet_counts, 153),
         )
     ),
     Mutant(
@@ -366,10 +366,17 @@ TABLE: tuple[Mutant, ...] = (
         ("recover",),
         odd_locks=True,
     ),
+    Mutant(
+        "a copy that loses is not kept",
+        history_mistakes.a_copy_that_loses_is_not_kept,
+        ("NothingVanishes",),
+        _DIVERGING,
+        2,
+        first=45,
+    ),
     *(
         Mutant(patch.__name__.replace("_", " "), patch, checkers, faults, nodes)
         for patch, checkers, faults, nodes in (
-            (history_mistakes.a_copy_that_loses_is_not_kept, ("NothingVanishes",), _DIVERGING, 2),
             (
                 history_mistakes.kept_copies_are_not_reported,
                 ("NothingVanishes",),
