@@ -95,6 +95,8 @@ class Host(Protocol):
 
     def check_fence(self, effect: effects.CheckFence) -> None: ...
 
+    def disconnect_storage(self, effect: effects.DisconnectStorage) -> None: ...
+
     def release_node(self, effect: effects.ReleaseNode) -> None: ...
 
     def probe_storage(self) -> None: ...
@@ -183,6 +185,8 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             host.stop_fence(pnn)
         case effects.CheckFence():
             host.check_fence(effect)
+        case effects.DisconnectStorage():
+            host.disconnect_storage(effect)
         case effects.ReleaseNode():
             host.release_node(effect)
         case effects.ProbeStorage():

@@ -449,6 +449,18 @@ class CheckFence:
 
 
 @immutable
+class DisconnectStorage:
+    """Have the storage driver stop waiting for a lost node's servers. `inputs.StorageDisconnected` answers.
+
+    That node's locks stay. storage_addresses: as in `ReleaseNode`.
+    """
+
+    request_id: int
+    address: str
+    storage_addresses: tuple[str, ...]
+
+
+@immutable
 class ReleaseNode:
     """Have the storage driver release a lost node. Each member does so at its leader's request.
 
@@ -665,6 +677,7 @@ Effect = (
     | Fence
     | StopFence
     | CheckFence
+    | DisconnectStorage
     | ReleaseNode
     | ProbeStorage
     | RunEvent

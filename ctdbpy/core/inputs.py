@@ -538,6 +538,14 @@ class StoragePrepared:
 
 
 @immutable
+class StorageDisconnected:
+    """The answer to `effects.DisconnectStorage`."""
+
+    request_id: int
+    error: str = ""
+
+
+@immutable
 class StorageProbed:
     """The answer to `effects.ProbeStorage`; `mounts` is None if the driver has failed.
 
@@ -723,6 +731,7 @@ Input = (
     | Fenced
     | FenceChecked
     | StoragePrepared
+    | StorageDisconnected
     | StorageProbed
     | DiskChanged
     | DiskSeen

@@ -76,6 +76,7 @@ from ctdbpy.core.inputs import (
     ShutdownAsked,
     SignaturesSeen,
     Started,
+    StorageDisconnected,
     StoragePrepared,
     StorageProbed,
     TimeElapsed,
@@ -256,6 +257,8 @@ class Node:
                 components.fence_checks.seen(happened)
             case StoragePrepared():
                 components.storage.prepared(happened)
+            case StorageDisconnected():
+                components.storage.disconnected(happened)
             case StorageProbed():
                 components.storage.probed(happened)
             case DiskChanged():

@@ -166,6 +166,10 @@ class NodeHost:
         """Ask a node's fence devices whether they work."""
         self.fences.check(effect)
 
+    def disconnect_storage(self, effect: effects.DisconnectStorage) -> None:
+        """Have this host's clients of the file system go on without a lost node."""
+        self.storage.disconnect(effect)
+
     def release_node(self, effect: effects.ReleaseNode) -> None:
         """Have the file system release a lost node."""
         self.storage.release(effect)

@@ -20,6 +20,7 @@ STARTUP: Final = "startup"
 _FOR_STARTED: Final = frozenset(
     {
         "startrecovery",
+        "startrelease",
         "recovered",
         "takeip",
         "releaseip",

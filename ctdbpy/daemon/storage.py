@@ -10,8 +10,8 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
 from ctdbpy.config.storage import GLUSTERFS, driver_of
-from ctdbpy.core.effects import ReleaseNode
-from ctdbpy.core.inputs import Input, StoragePrepared, StorageProbed
+from ctdbpy.core.effects import DisconnectStorage, ReleaseNode
+from ctdbpy.core.inputs import Input, StorageDisconnected, StoragePrepared, StorageProbed
 from ctdbpy.daemon.helper_process import HelperProcess
 from ctdbpy.errors import HostError
 from ctdbpy.host.children import Children
@@ -27,7 +27,7 @@ _Answer = tuple[str, Any]
 
 
 class Storage:
-    """Carries out `ReleaseNode` and `ProbeStorage`, and is the fence device of `Kind.STORAGE`."""
+    """Carries out the effects for the storage, and is the fence device of `Kind.STORAGE`."""
 
     def __init__(
         self,
@@ -63,6 +63,15 @@ class Storage:
         self._process, self._received = None, b""
         while self._waiting:
             self._resolve(next(iter(self._waiting)), f"the storage driver has ended: {reason}", None)
+
+    def disconnect(self, wanted: DisconnectStorage) -> None:
+        """Stop waiting for a lost node's servers. `StorageDisconnected` follows."""
+
+        async def run() -> None:
+            error, _ = await self._in_time(self._ask("disconnect", wanted.address, wanted.storage_addresses))
+            self._step(StorageDisconnected(wanted.request_id, error))
+
+        self._spawn(f"disconnect the storage from {wanted.address}", run())
 
     def release(self, wanted: ReleaseNode) -> None:
         """Release a lost node, and log the result. Only GlusterFS needs other nodes than the leader."""

@@ -93,12 +93,21 @@ def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 
 
 def all_sockets(netlink: Netlink) -> list[TcpSocket]:
     """Return all sockets of this host, without listening ones. Raises OSError."""
-    families = (socket.AF_INET, socket.AF_INET6)
-    return [_socket_of(each) for family in families for _, each in netlink.dump(_BY_FAMILY, _listing(family))]
+    return _in_states(netlink, _ALL_STATES)
 
 
-def _listing(family: int) -> bytes:
-    return _REQUEST.pack(family, socket.IPPROTO_TCP, 0, _ALL_STATES) + bytes(_IDENTITY_BYTES)
+def listening_ports(netlink: Netlink) -> set[int]:
+    """Return the ports at which this host accepts connections. Raises OSError."""
+    return {each.port for each in _in_states(netlink, 1 << _TCP_LISTEN)}
+
+
+def _in_states(netlink: Netlink, states: int) -> list[TcpSocket]:
+    requests = (_listing(family, states) for family in (socket.AF_INET, socket.AF_INET6))
+    return [_socket_of(each) for request in requests for _, each in netlink.dump(_BY_FAMILY, request)]
+
+
+def _listing(family: int, states: int = _ALL_STATES) -> bytes:
+    return _REQUEST.pack(family, socket.IPPROTO_TCP, 0, states) + bytes(_IDENTITY_BYTES)
 
 
 def _read_tables() -> Iterator[TcpSocket]:

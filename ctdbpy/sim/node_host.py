@@ -94,6 +94,9 @@ class SimNodeHost:
         assert self._node.switch is not None
         self._node.switch.check(self._node, effect)
 
+    def disconnect_storage(self, effect: effects.DisconnectStorage) -> None:
+        raise AssertionError("simulated nodes have no storage driver")
+
     def release_node(self, effect: effects.ReleaseNode) -> None:
         raise AssertionError("simulated nodes have no storage driver")
 

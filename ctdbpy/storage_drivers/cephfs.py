@@ -67,6 +67,9 @@ class CephFs:
         self._used |= {each.fs for each in sessions}
         return own
 
+    def disconnect(self, private: str, addresses: Sequence[str]) -> None:
+        """Only Ceph's monitors can give up on a server."""
+
     def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
         hosts = addresses or [private]
         if shared := set(hosts).intersection(self._connect()):

@@ -49,21 +49,28 @@ class GlusterFs:
         own = {ip_address(each.address) for each in sockets}
         return sorted(str(each) for each in own if not each.is_loopback)
 
+    def disconnect(self, private: str, addresses: Sequence[str]) -> None:
+        self._end([private, *addresses], also_incoming=False)
+
     def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
+        return f"connections of GlusterFS ended: {self._end([private, *addresses], also_incoming=True)}"
+
+    def probe(self) -> dict[str, str | None]:
+        return self._probes.run()
+
+    def _end(self, addresses: Sequence[str], *, also_incoming: bool) -> int:
         if self._danger:
             raise HostError(self._danger)
-        hosts = {ip_address(each).packed for each in (private, *addresses)}
+        hosts = {ip_address(each).packed for each in addresses}
         with closing(Netlink(connections.FAMILY)) as netlink:
             sockets = _gluster_sockets(netlink)
             # Both hosts may have the same address, on a bridge for containers.
             hosts -= {each.address for each in sockets}
-            lost = [each for each in sockets if each.client in hosts]
+            spared = () if also_incoming else connections.listening_ports(netlink)
+            lost = [each for each in sockets if each.client in hosts and each.port not in spared]
             if error := connections.destroy(netlink, lost):
                 raise HostError(f"cannot end a connection: {error.strerror}")
-        return f"connections of GlusterFS ended: {len(lost)}"
-
-    def probe(self) -> dict[str, str | None]:
-        return self._probes.run()
+        return len(lost)
 
 
 def danger_in(volume_info: str) -> str:

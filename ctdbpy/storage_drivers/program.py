@@ -21,6 +21,9 @@ class Program:
             raise HostError(f"'{self._argv[0]}' is missing or not executable")
         return []
 
+    def disconnect(self, private: str, addresses: Sequence[str]) -> None:
+        """The program has no such action."""
+
     def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
         output_of([*self._argv, "release", str(pnn), private])
         return f"'{self._argv[0]}' has succeeded"

@@ -280,6 +280,7 @@ _SPECS: Final = (
     _live(Control.GET_LEADER, Nothing, U32, "ours; UNKNOWN_PNN if there is none"),
     _live(Control.CONFIGURE, ConfigurationRequest, ConfigurationReport, "ours; answers late"),
     _live(Control.TRY_CONFIGURATION, TrialRequest, Nothing, "ours; a change is rolled back unless confirmed"),
+    _live(Control.START_RELEASE, U32, Nothing, "ours; the file system is about to release this lost node"),
     _live(Control.LEAVE_OUT, U32, Nothing, "ours; stop confirming this node; status: what is heard of it"),
     _live(Control.CONFIRM_FENCED, U32, Nothing, "ours; tells the leader that this node is certainly off"),
     _live(Control.GET_PROFILES, Nothing, Profiles, "ours; the profiles that this node knows"),

@@ -157,6 +157,13 @@ def _leave_out(components: Components, request: Request, pnn: int) -> Reply:
     return Reply(int(components.third_nodes.leave_out(pnn)))
 
 
+async def _start_release(components: Components, request: Request, pnn: int) -> Reply:
+    if request.client is not None or request.pnn != components.state.leader:
+        return refuse("only the leader of this node may have a node released")
+    problem = await components.storage.start_release(pnn)
+    return refuse(problem) if problem else OK
+
+
 def _fences(components: Components, _request: Request, _value: None) -> Reply:
     return Reply(data=components.fence_checks.states().pack())
 
@@ -216,6 +223,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.TRY_CONFIGURATION: _try_configuration,
     Control.CONFIRM_FENCED: _confirm_fenced,
     Control.LEAVE_OUT: _leave_out,
+    Control.START_RELEASE: _start_release,
     Control.GET_PROFILES: _profiles,
     Control.AGREE: _agree,
     Control.GET_NODE_NAMES: _node_names,

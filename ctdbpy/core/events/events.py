@@ -35,6 +35,7 @@ EVENTS: Final = {
     "setup": Event(in_recovery=True),
     "startup": Event(),
     "startrecovery": Event(in_recovery=True, forgives_timeout=True),
+    "startrelease": Event(in_recovery=True),
     "recovered": Event(forgives_timeout=True),
     "takeip": Event(args=3, forgives_timeout=True),
     "releaseip": Event(args=3, in_recovery=True, forgives_timeout=True),

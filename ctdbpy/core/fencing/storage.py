@@ -4,21 +4,27 @@
 The leader decides, when all members have taken a map without the node: it has a quorum then, and the node's
 lease has ended. A driver whose release also stops the node's writes is a fence device, too (`fencing`).
 
+A release frees the locks of the lost node's NFS clients. So all members first get the time to begin a grace
+period, in which no other client gets these locks (START_RELEASE).
+
 Source: docs/decisions/029.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from ctdbpy.core.effects import ProbeStorage, ReleaseNode
+from ctdbpy.core.effects import DisconnectStorage, LogLevel, ProbeStorage, ReleaseNode
+from ctdbpy.core.events.events import Events
 from ctdbpy.core.fencing.fencing import is_unaccounted
 from ctdbpy.core.fencing.third_nodes import ThirdNodes
-from ctdbpy.core.inputs import DiskSight, StoragePrepared, StorageProbed
-from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.inputs import DiskSight, StorageDisconnected, StoragePrepared, StorageProbed
+from ctdbpy.core.procedures import Pending, Promise, Runner
+from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RELEASE_NODE
 
 #: The mounts are probed at this interval, and sooner while this node may have been released.
@@ -26,16 +32,25 @@ INTERVAL_S: Final = 5.0
 RETRY_S: Final = 1.0
 #: A release that the leader has given up may still happen, up to this time after this node's suspension.
 DOUBT_S: Final = 10.0
+#: A release is announced again if it has not happened within this time, because grace periods end.
+ANNOUNCED_S: Final = 5.0
 UNPROVEN: Final = "the other nodes went on without this one, and its file system has not answered since"
 
 
 class Storage:
     """Keeps `state.storage`."""
 
-    def __init__(self, state: State, runner: Runner, third_nodes: ThirdNodes) -> None:
+    def __init__(
+        self, state: State, runner: Runner, routing: Routing, events: Events, third_nodes: ThirdNodes
+    ) -> None:
         self._state = state
         self._runner = runner
+        self._routing = routing
+        self._events = events
         self._third_nodes = third_nodes
+        #: By pnn: until when the announcement of that node's release counts.
+        self._announced_until_s: dict[int, float] = {}
+        self._disconnects: Pending[str] = Pending()
         self._profile_changes = 0
         self._doubt_until_s = 0.0
         #: The mounts that worked at each of the last two probes before the doubt. Other mounts do not count.
@@ -78,8 +93,47 @@ class Storage:
         for pnn in sorted(state.membership.may_serve):
             # A node that others hear gives up by itself, and can still answer the file system.
             if self._is_lost(pnn) and not await self._third_nodes.ask(pnn):
+                await self.announce([pnn])
                 for member in members:
                     state.send_message(member, SRVID_RELEASE_NODE, U32.pack(pnn))
+
+    async def announce(self, lost: Iterable[int]) -> None:
+        """As leader, wait until all members are ready for a release. One that fails does not prevent it."""
+        state = self._state
+        if not state.config.has_storage_driver:
+            return
+        for pnn in lost:
+            if state.now_s < self._announced_until_s.get(pnn, 0.0):
+                continue
+            timeout_s = state.tunables.takeover_timeout
+            asked = {
+                member: self._routing.call(member, Control.START_RELEASE, U32.pack(pnn), timeout_s=timeout_s)
+                for member in state.main_active()
+            }
+            for member, answer in asked.items():
+                if not (reply := await answer).is_good:
+                    text = f"node {member} is not ready for the release of node {pnn}: {reply.error}"
+                    state.log(LogLevel.WARNING, f"{text}; NFS clients may lose their locks")
+            self._announced_until_s[pnn] = state.now_s + ANNOUNCED_S
+
+    async def start_release(self, pnn: int) -> str:
+        """Get ready for the release of a lost node. Returns the error, or ""."""
+        state, error = self._state, ""
+        if not state.config.scripts_first:
+            return ""
+        if state.config.has_storage_driver and state.has_majority and self._is_lost(pnn):
+            # A lock request that waits for the lost node has passed the check for a grace period already.
+            # It has to end while the file system still denies it.
+            request_id, done = self._disconnects.new()
+            addresses = state.storage.peers.get(pnn, ())
+            state.emit(DisconnectStorage(request_id, state.nodes[pnn].address, addresses))
+            error = await done
+        result = await self._events.run("startrelease")
+        return error if result.is_good else result.text
+
+    def disconnected(self, disconnected: StorageDisconnected) -> None:
+        """The driver has answered."""
+        self._disconnects.resolve(disconnected.request_id, disconnected.error)
 
     def _heard(self, source: int, data: bytes) -> None:
         state = self._state

@@ -245,6 +245,8 @@ class LeaderLoop:
 
     async def _fence(self, lost: tuple[int, ...]) -> None:
         await self._fencing.let_give_up(lost)
+        # The storage driver may be the fence device.
+        await self._recovery.storage.announce(self._fencing.lost(lost))
         state, began_s = self._state, float("-inf")
         while state.policy.lock_decides and state.now_s - began_s >= state.silence_s:
             # This leader has no lease that ends while its host is paused. If it learns of a pause meanwhile,

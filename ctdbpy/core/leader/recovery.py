@@ -76,7 +76,7 @@ class Recovery:
         self._histories = histories
         self.stale = stale
         self._continuity = continuity
-        self._storage = storage
+        self.storage = storage
         #: Nodes that have asked for another recovery since this one sent its map.
         self._wanting: set[int] = set()
 
@@ -142,7 +142,7 @@ class Recovery:
                 # A stopped or banned node was lost before it reported that its databases are frozen.
                 raise Failed(f"nodes {list(lost)} were lost during the recovery, and may still run")
             # Before the freeze: a program may hold a record while it waits for the file system.
-            await self._storage.release_lost(nodes)
+            await self.storage.release_lost(nodes)
             await self._databases(rebuild, nodes, generation)
             await self._agreeing.change(rebuild, nodes)
             # A node refuses this if it wants another recovery or has lost its lease. Neither is its fault.

@@ -5,8 +5,16 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.effects import Fence, ReleaseNode
-from ctdbpy.core.inputs import Fenced, Paused, PeerState, StoragePrepared, StorageProbed
+from ctdbpy.core.effects import DisconnectStorage, Fence, ReleaseNode
+from ctdbpy.core.inputs import (
+    EventEnded,
+    Fenced,
+    Paused,
+    PeerState,
+    StorageDisconnected,
+    StoragePrepared,
+    StorageProbed,
+)
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.constants import NodeFlag
 from tests.unit.core.clusters import Cluster
@@ -114,3 +122,28 @@ def test_without_being_left_out_only_an_error_after_a_suspension_counts(was_susp
         cluster.advance(2)
     probed(cluster, nas=error)
     assert is_healthy(cluster, 0) is stays_healthy
+
+
+def disconnect(cluster, pnn):
+    (wanted,) = of_kind(cluster.nodes[pnn].effects, DisconnectStorage)
+    assert "startrelease" not in [each.name for each in cluster.nodes[pnn].events]
+    cluster.give(pnn, StorageDisconnected(wanted.request_id))
+
+
+@pytest.mark.parametrize("release", [ReleaseNode, Fence])
+@pytest.mark.parametrize("hangs", [False, True])
+def test_a_release_waits_for_the_grace_period_of_each_member_but_not_for_ever(release, hangs):
+    cluster = running(scripts_first=True, fences=release is Fence)
+    cluster.nodes[1].hold_events = True
+    lose(cluster, 0)
+    cluster.advance(3)
+    disconnect(cluster, 1)
+    disconnect(cluster, 2)
+    cluster.advance(1)
+    (event,) = (each for each in cluster.nodes[1].events if each.name == "startrelease")
+    assert not of_kind(cluster.nodes[2].effects, release)
+    if hangs:
+        cluster.advance(9)
+    else:
+        cluster.give(1, EventEnded(event.event_id, 0, ""))
+    assert of_kind(cluster.nodes[2].effects, release)
