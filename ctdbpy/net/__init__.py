@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Connections between nodes: TCP links, heartbeats, and the messages between daemon and guard."""
+"""Connections: TCP links and heartbeats between nodes, messages between daemon and guard, ONC-RPC calls."""

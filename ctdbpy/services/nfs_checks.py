@@ -16,11 +16,12 @@ from typing import Any, Final
 
 from ctdbpy.config.nfs_checks import Check, check_files, read_check
 from ctdbpy.errors import CheckError, ConfigError, ServiceError
-from ctdbpy.services import commands, oncrpc, state
+from ctdbpy.net import oncrpc
+from ctdbpy.net.oncrpc import Service
+from ctdbpy.services import commands, state
 from ctdbpy.services.checks import checking, waiting
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_server import Offer
-from ctdbpy.services.oncrpc import Service
 
 _PROGRAMS: Final = {
     "portmapper": Service("portmapper", oncrpc.PORTMAPPER, 2, oncrpc.PORTMAPPER_PORT),

@@ -21,7 +21,8 @@ from typing import Final, Literal
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import CheckError, CtdbpyError
-from ctdbpy.services import checks, configured, nfs, nfs_grace, nlm, oncrpc, state
+from ctdbpy.net import oncrpc
+from ctdbpy.services import checks, configured, nfs, nfs_grace, nlm, state
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_grace import LOCK_NODE
 from ctdbpy.services.nfs_records import Records

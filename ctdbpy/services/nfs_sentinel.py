@@ -21,8 +21,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import oncrpc
-from ctdbpy.services.oncrpc import Service, Xdr, opaque, uint
+from ctdbpy.net import oncrpc
+from ctdbpy.net.oncrpc import Service, Xdr, opaque, uint
 
 NAME: Final = ".ctdb-nfs-sentinel"
 _RPC_TIMEOUT_S: Final = 10.0

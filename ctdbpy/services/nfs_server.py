@@ -18,11 +18,12 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from ctdbpy.config import mounts
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import commands, leaving, managers, oncrpc, shares
+from ctdbpy.net import oncrpc
+from ctdbpy.net.oncrpc import Service, opaque, uint
+from ctdbpy.services import commands, leaving, managers, shares
 from ctdbpy.services.event import Event
 from ctdbpy.services.ganesha_configuration import WORD, GaneshaConfiguration, names_from
 from ctdbpy.services.managers import Daemon
-from ctdbpy.services.oncrpc import Service, opaque, uint
 from ctdbpy.services.shares import Share
 
 if TYPE_CHECKING:

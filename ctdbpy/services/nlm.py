@@ -25,12 +25,13 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services import addresses, checks, nfs_grace, nlm_forwarding, oncrpc
+from ctdbpy.net import oncrpc
+from ctdbpy.net.oncrpc import Service
+from ctdbpy.services import addresses, checks, nfs_grace, nlm_forwarding
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_records import FORGET_S, LockNode, Member, Records
 from ctdbpy.services.nfs_server import LOCALHOST, Server, server_of
 from ctdbpy.services.nlm_forwarding import Forwarding
-from ctdbpy.services.oncrpc import Service
 
 _CLAIM_LIMIT_S: Final = 3.0
 _LOOK_S: Final = 0.25

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import oncrpc
-from ctdbpy.services.oncrpc import Service, opaque, uint
+from ctdbpy.net import oncrpc
+from ctdbpy.net.oncrpc import Service, opaque, uint
 
 _STATUS: Final = Service("the status monitor", oncrpc.STATUS, 1)
 _SM_NOTIFY: Final = 6

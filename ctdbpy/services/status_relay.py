@@ -15,10 +15,10 @@ from contextlib import suppress
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import oncrpc
+from ctdbpy.net import oncrpc
+from ctdbpy.net.oncrpc import Service, Xdr
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_server import LOCALHOST, NLM_SM_NOTIFY, server_of
-from ctdbpy.services.oncrpc import Service, Xdr
 
 #: Interval of checks that the port is registered: an NFS server that starts makes the port mapper forget it.
 _LOOK_S: Final = 5.0

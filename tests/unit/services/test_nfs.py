@@ -12,10 +12,11 @@ import pytest
 from ctdbpy.config import mounts
 from ctdbpy.config.nfs_checks import Check
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import connections, nfs_checks, oncrpc
+from ctdbpy.net import oncrpc
+from ctdbpy.net.oncrpc import Service
+from ctdbpy.services import connections, nfs_checks
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_server import Ganesha, Kernel, Offer
-from ctdbpy.services.oncrpc import Service
 from ctdbpy.services.shares import Share
 from tests.unit.services.stand import Ended, Stand
 

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import oncrpc
+from ctdbpy.net import oncrpc
+from ctdbpy.net.oncrpc import Service, opaque, uint
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_server import NLM_SM_NOTIFY
-from ctdbpy.services.oncrpc import Service, opaque, uint
 from ctdbpy.services.status_relay import StatusRelay
 
 LIMIT_S = 10.0
