@@ -222,7 +222,9 @@ def logins(directory: Path, program: str, text: str, more: str = "") -> Iterator
         server = subprocess.Popen(["/usr/sbin/sshd", "-D", "-e", "-f", str(config)], stderr=log)
     try:
         wait_until(lambda: "listening" in (directory / "log").read_text(), "sshd takes connections")
-        yield f"ip: 127.0.0.1, ipport: {port}, username: root, identity_file: {directory}/user"
+        # The agents' own 5 and 3 s are too short on a busy machine.
+        timeouts = "login_timeout: 60, shell_timeout: 60"
+        yield f"ip: 127.0.0.1, ipport: {port}, username: root, identity_file: {directory}/user, {timeouts}"
     finally:
         server.terminate()
         server.wait(20)
