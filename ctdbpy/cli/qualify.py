@@ -47,6 +47,19 @@ _CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
     "--cut-off", type=NODE, metavar="NODE", help="Also cut this node off from the network for a minute."
 )
 @click.option(
+    "--cut-off-time",
+    type=click.IntRange(5, 900),
+    default=60,
+    metavar="SECONDS",
+    help="Cut it off for this long instead.",
+)
+@click.option(
+    "--nfs",
+    default="",
+    metavar="EXPORT",
+    help="With --cut-off: also lock by NFSv3, where PATH is this export.",
+)
+@click.option(
     "--spare-address", default="", metavar="IP/PREFIX", help="Also move this unused address around."
 )
 @click.option(
@@ -66,6 +79,8 @@ def qualify(
     nodes: str,
     nodes_file: str | None,
     cut_off: int | None,
+    cut_off_time: int,
+    nfs: str,
     spare_address: str,
     html: Path | None,
     last: bool,
@@ -93,9 +108,13 @@ def qualify(
         report = saved.newest(path)
     elif path is None:
         raise click.UsageError("name the directory where the cluster file system is mounted")
+    elif nfs and cut_off is None:
+        raise click.UsageError("--nfs measures a failover, and needs --cut-off NODE")
     else:
         only = tuple(each.strip() for each in tests.split(",") if each.strip())
-        options = Options(path, PACES[pace or "quick"], only, cut_off, spare=_spare(spare_address))
+        options = Options(
+            path, PACES[pace or "quick"], only, cut_off, cut_off_time, _spare(spare_address), nfs_export=nfs
+        )
         report = _test(session, options, nodes, nodes_file)
     if html is not None:
         _write_page(html, report)
@@ -144,7 +163,9 @@ def _test(session: Session, options: Options, which: str, nodes_file: str | None
         else:
             commands[pnn] = (address, [*login(), address, "ctdbctl qualify --worker"])
     if options.cut_off is not None:
-        session.confirm(f"node {options.cut_off} will lose all its network connections for a minute")
+        session.confirm(
+            f"node {options.cut_off} will lose all its network connections for {options.cut_off_s:g} s"
+        )
     with _orderly_end():
         crew = Crew()
         session.progress(f"workers run on {len(commands)} nodes")

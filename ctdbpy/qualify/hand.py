@@ -13,7 +13,7 @@ import socket
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from ctdbpy.qualify.deeds import contention, cutting, facts, files, hints, moving, network, races
+from ctdbpy.qualify.deeds import contention, cutting, facts, files, hints, moving, network, nfs, races
 from ctdbpy.qualify.deeds.state import State
 
 DEEDS: Final[Mapping[str, Callable[..., object]]] = {
@@ -24,6 +24,7 @@ DEEDS: Final[Mapping[str, Callable[..., object]]] = {
     **moving.DEEDS,
     **hints.DEEDS,
     **network.DEEDS,
+    **nfs.DEEDS,
     **facts.DEEDS,
 }
 _PR_SET_PDEATHSIG: Final = 1

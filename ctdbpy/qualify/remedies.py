@@ -14,20 +14,21 @@ _GLUSTER_DATA: Final = (
     "performance.stat-prefetch off performance.open-behind off cluster.eager-lock off; and mount it with "
     "-o direct-io-mode=enable,attribute-timeout=0,entry-timeout=0 on all nodes"
 )
-_CEPH_LOST: Final = "set 'storage driver' to 'cephfs'"
+_CEPH_LOST: Final = "set 'storage driver' to 'cephfs', and test again while the daemons run"
 _GLUSTER_LOST: Final = (
-    "with bricks on the nodes, set 'storage driver' to 'glusterfs'; otherwise: gluster volume set VOLUME "
-    "server.tcp-user-timeout 12 server.keepalive-time 5"
+    "with bricks on the nodes, set 'storage driver' to 'glusterfs', and test again while the daemons run; "
+    "otherwise: gluster volume set VOLUME server.tcp-user-timeout 12 server.keepalive-time 5"
 )
 _OCFS2_LOCKS: Final = (
     "with its own cluster stack (o2cb), OCFS2 has byte-range locks on each node only: use it with pacemaker "
     "and DLM (O2CB_STACK=pcmk), or use another file system"
 )
 
-#: Kind of file system (mountinfo), first part of a test's name, and what to do. The first fitting row counts.
+#: Kind of file system ("" for any), start of a test's name, and the advice. The first match counts.
 _ROWS: Final[tuple[tuple[str, str, str], ...]] = (
     ("ceph", "locks.silent", _CEPH_LOST),
     ("fuse.ceph-fuse", "locks.silent", _CEPH_LOST),
+    ("fuse.ceph-fuse", "data.append", "append to each file on one node only, or test the kernel's client"),
     ("fuse.glusterfs", "locks.silent", _GLUSTER_LOST),
     ("fuse.glusterfs", "data.mapped", ""),
     ("fuse.glusterfs", "data.", _GLUSTER_DATA),
@@ -37,6 +38,7 @@ _ROWS: Final[tuple[tuple[str, str, str], ...]] = (
     ("ocfs2", "locks.", _OCFS2_LOCKS),
     ("nfs", "", "nodes must not share files by NFS: use a cluster file system"),
     ("nfs4", "", "nodes must not share files by NFS: use a cluster file system"),
+    ("", "locks.silent", "set a 'storage driver', or shorten the file system's timeout for lost clients"),
 )
 
 
@@ -48,5 +50,5 @@ def kind_of(mount: Mapping[str, str]) -> str:
 
 def remedy(kinds: Iterable[str], test: str) -> str:
     """The advice for a test that has failed on file systems of these kinds, "" if none is known."""
-    known = set(kinds)
+    known = {*kinds, ""}
     return next((text for kind, part, text in _ROWS if kind in known and test.startswith(part)), "")

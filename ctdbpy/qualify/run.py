@@ -36,7 +36,7 @@ class Options:
 
     only: names of tests, or their first parts; empty for all. cut_off: the node that may be cut off from the
     network, and cut_off_s for how long. spare: an unused address that may move between the nodes. names: of
-    nodes, by pnn.
+    nodes, by pnn. nfs_export: `path` as NFSv3 clients mount it, or "".
     """
 
     path: str
@@ -46,6 +46,7 @@ class Options:
     cut_off_s: float = 60.0
     spare: str = ""
     names: Mapping[int, str] = field(default_factory=dict)
+    nfs_export: str = ""
 
 
 #: Gets the title of the test that begins, how many tests there are and have ended, and the seconds left.
@@ -96,6 +97,7 @@ def _stage(crew: Crew, options: Options, directory: str, facts: Mapping[int, Map
         cut_off_s=options.cut_off_s,
         port=facts[crew.nodes[0].pnn]["port"],
         spare=options.spare,
+        nfs_export=options.nfs_export,
     )
 
 

@@ -105,7 +105,7 @@ class Stage:
 
     facts: by pnn, what `deeds.facts` has found. cut_off: the node that may be cut off from the network, and
     cut_off_s for how long. port: of the cluster, which firewalls let through. spare: an address with its
-    prefix length that no machine uses, or "".
+    prefix length that no machine uses, or "". nfs_export: as in `run.Options`.
     """
 
     crew: Crew
@@ -116,6 +116,7 @@ class Stage:
     cut_off_s: float = 60.0
     port: int = 4379
     spare: str = ""
+    nfs_export: str = ""
 
     def hands(self, per_node: int = 1) -> list[Hand]:
         """New hands on every node, beginning with one on each. Raises NodeLost."""

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.errors import ClientError
-from ctdbpy.qualify.checks import attributes, data, hints, locks, names, network, nodes, places
+from ctdbpy.qualify.checks import attributes, data, failover, hints, locks, names, network, nodes, places
 from ctdbpy.qualify.stage import Test
 
 #: If this test fails, the file system is not tested further.
@@ -24,7 +24,7 @@ TESTS: Final[tuple[Test, ...]] = (
     *names.TESTS,
     *attributes.TESTS,
     *hints.TESTS,
-    locks.LAST,
+    failover.TEST,
 )
 
 

@@ -4,13 +4,10 @@
 A node that gives out NFSv3 locks also locks one byte of a file in the export, in the same session of the file
 system. The file system releases all locks of a session together. So clients can reclaim their locks as soon
 as the node's successor gets that byte.
-
-Source: RFC 1813 (NFSv3, MOUNT and NLM 4).
 """
 
 from __future__ import annotations
 
-import errno
 import fcntl
 import os
 import struct
@@ -20,14 +17,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from ctdbpy.errors import ServiceError
-from ctdbpy.net import oncrpc
-from ctdbpy.net.oncrpc import Service, Xdr, opaque, uint
+from ctdbpy.net import nfs3
 
 NAME: Final = ".ctdb-nfs-sentinel"
-_RPC_TIMEOUT_S: Final = 10.0
-_MNT, _LOOKUP, _CREATE, _UNLOCK, _NM_LOCK = 1, 3, 8, 4, 22
-_GRANTED, _DENIED, _GRACE = 0, 1, 4
 
 
 @dataclass(slots=True, unsafe_hash=True)
@@ -73,53 +65,31 @@ class ServerSentinel:
 
     path: str
     role: str
-    address: str
-    nfs_port: int
-    lock_port: int
+    client: nfs3.Client
 
     def acquire(self) -> bool:
         """Lock the byte, or return False if another node has it. Idempotent. Raises ServiceError, OSError."""
         lock = self._lock()
-        # The server accepts only reclaims in a grace period, and only new locks outside of one.
-        for is_reclaim in (1, 0):
-            exclusive_without_waiting = uint(0) + uint(1)
-            status = self._nlm(_NM_LOCK, exclusive_without_waiting + lock + uint(is_reclaim) + uint(1))
-            if status != _GRACE:
-                break
-        if status not in (_GRANTED, _DENIED, _GRACE):
-            raise ServiceError(f"the lock manager answers with status {status}")
-        return status == _GRANTED
+        status = self.client.lock(lock, is_reclaim=True)
+        if status is nfs3.LockStatus.GRACE:
+            status = self.client.lock(lock)
+        return status is nfs3.LockStatus.GRANTED
 
     def release(self) -> None:
         """Unlock the byte. Raises ServiceError and OSError."""
-        self._nlm(_UNLOCK, self._lock())
+        self.client.unlock(self._lock())
 
-    def _lock(self) -> bytes:
-        root = _handle(self._call(Service("mountd", oncrpc.MOUNT, 3), _MNT, opaque(self.path.encode())))
-        nfs, name = Service("nfs", oncrpc.NFS, 3, self.nfs_port), root + opaque(NAME.encode())
+    def _lock(self) -> nfs3.Lock:
+        root = self.client.mount(self.path)
         try:
-            file = _handle(self._call(nfs, _LOOKUP, name))
+            file = self.client.lookup(root, NAME)
         except FileNotFoundError:
-            guarded_with_mode = uint(1) + uint(1) + uint(0o600) + uint(0) * 5
             with suppress(FileExistsError):
-                _check(self._call(nfs, _CREATE, name + guarded_with_mode))
-            file = _handle(self._call(nfs, _LOOKUP, name))
+                self.client.create(root, NAME)
+            file = self.client.lookup(root, NAME)
         # Two exports of one directory may have two sessions, which must not wait for each other.
         offset = zlib.crc32(f"{self.role} {self.path}".encode())
-        owner = opaque(f"{NAME} {offset}".encode()) + uint(1)
-        return opaque(b"localhost") + file + owner + struct.pack(">QQ", offset, 1)
-
-    def _nlm(self, procedure: int, arguments: bytes) -> int:
-        lock_manager = Service("nlockmgr", oncrpc.LOCK_MANAGER, 4, self.lock_port)
-        reply = self._call(lock_manager, procedure, opaque(b"ctdb") + arguments)
-        reply.opaque()  # The cookie.
-        return reply.uint()
-
-    def _call(self, service: Service, procedure: int, arguments: bytes) -> Xdr:
-        root = oncrpc.unix_credential()
-        return oncrpc.call(
-            self.address, service, procedure, arguments, timeout_s=_RPC_TIMEOUT_S, credential=root
-        )
+        return nfs3.Lock(file, f"{NAME} {offset}", offset)
 
 
 Sentinel = MountSentinel | ServerSentinel
@@ -133,14 +103,3 @@ def on_mounts(directories: Iterable[str], role: str) -> list[Sentinel]:
             if not os.statvfs(f"{directory}/.").f_flag & os.ST_RDONLY:
                 found.setdefault(os.stat(directory).st_dev, MountSentinel(directory, role))
     return list(found.values())
-
-
-def _handle(reply: Xdr) -> bytes:
-    _check(reply)
-    return opaque(reply.opaque())
-
-
-def _check(reply: Xdr) -> None:
-    """Raise OSError for a status of NFS or MOUNT. The low ones are the same as in errno."""
-    if status := reply.uint():
-        raise OSError(status, os.strerror(status) if status <= errno.EMLINK else f"NFS status {status}")

@@ -341,13 +341,14 @@ class Ganesha(Server):
         return float(said) if said.isdigit() else _LEASE_S
 
     def sentinels(self, role: str) -> list[Sentinel]:
+        from ctdbpy.net.nfs3 import Client
         from ctdbpy.services.nfs_sentinel import ServerSentinel
 
         offer = self.offer()
         if 3 not in offer.versions or not offer.has_lock_manager:
             return []
         return super().sentinels(role) + [
-            ServerSentinel(path, role, offer.address or LOCALHOST, offer.port, self.lock_port)
+            ServerSentinel(path, role, Client(offer.address or LOCALHOST, offer.port, self.lock_port))
             for path in self.configuration().remote_exports_3()
         ]
 

@@ -16,7 +16,8 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
-from ctdbpy.lab.stack.storage import GLUSTER_COHERENT, GLUSTER_MOUNT
+from ctdbpy.lab.stack import images
+from ctdbpy.lab.stack.storage import GLUSTER_COHERENT, GLUSTER_MOUNT, CephFs
 from ctdbpy.qualify.report import Outcome, Report, Verdict
 from ctdbpy.qualify.run import PREFIX, Options, run
 from ctdbpy.qualify.stage import QUICK
@@ -103,6 +104,19 @@ def test_glusterfs_is_refused_until_it_is_coherent() -> None:
         assert names(report, Outcome.LIMITED) == {"data.mapped", *FUSE_LACKS}
         assert report.verdict is Verdict.QUALIFIED
         assert report.seconds < QUICK_S
+
+
+def test_ceph_fuse_loses_appended_lines_and_keeps_the_locks_of_a_lost_node():
+    image = images.prepare("4.25", "ctdbpy", CephFs.packages)
+    with Lab(nodes=3, clients=0, servers=CephFs.servers, image=str(image), cluster=CephFs.cluster) as lab:
+        storage = CephFs(lab)
+        storage.create()
+        for host in lab.nodes:
+            storage.mount(host)
+        report = look(lab, "/cluster", cut_off=2, cut_off_s=90)
+        assert names(report, Outcome.FAILED) == {"data.append"}
+        assert names(report, Outcome.LIMITED) == {"data.mapped", "files.acl", "locks.silent", *FUSE_LACKS}
+        assert "'storage driver' to 'cephfs'" in report.results[-1].repair
 
 
 def test_moosefs_passes() -> None:

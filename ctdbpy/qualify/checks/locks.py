@@ -8,14 +8,12 @@ from typing import Final
 
 from ctdbpy.qualify.checks.turns import meet
 from ctdbpy.qualify.crew import Hung, Refused
-from ctdbpy.qualify.stage import Failed, Found, NotTested, Stage, Test
+from ctdbpy.qualify.stage import Failed, Found, Stage, Test
 
 #: A lock is held at least this long in a turn, so that two holders at once are noticed.
 _HOLD_S: Final = 0.001
 #: A waiter that gets a free lock later than this was not woken: the file system asks again from time to time.
 _WAKE_S: Final = 1.0
-#: Clients of SMB give up after some time without an answer, often a minute, and users long before.
-_FREE_LATE_S: Final = 15.0
 #: How long a request to wait takes to reach the file system.
 _SETTLE_S: Final = 0.1
 #: Samba has locks up to the end of what 63 bits can name.
@@ -194,38 +192,6 @@ def _kill(stage: Stage, *, smbd: bool) -> Found:
     return Found(f"free after {(time.monotonic() - killed_s) * 1000:.0f} ms")
 
 
-def silent(stage: Stage) -> Found:
-    """A node is cut off from all others. How long do its locks keep files from being used?"""
-    if stage.cut_off is None:
-        raise NotTested("it cuts a node off from the network for a while; allow that with --cut-off NODE")
-    hands = {hand.node.pnn: hand for hand in stage.hands()}
-    cut = hands.pop(stage.cut_off, None)
-    if cut is None:
-        raise NotTested(f"node {stage.cut_off}, which may be cut off, does not take part")
-    other = next(iter(hands.values()))
-    file = stage.make(other, "silent", size=16)
-    cut.ask("lock", file=file)
-    stage.crew.hand(cut.node).ask("cut_off", seconds=stage.cut_off_s)
-    # Its login does not survive this, and the worker cleans up by itself.
-    stage.crew.leave(cut.node, "it was cut off for a test")
-    try:
-        free_s = other.ask("lock", file=file, limit_s=stage.cut_off_s, within_s=stage.cut_off_s + 10)
-    except (Refused, Hung):
-        raise Failed(
-            f"{cut.node} was cut off for {stage.cut_off_s:g} s, and its locks stayed: files that it had "
-            "locked cannot be used until it is back or fenced",
-            repair="configure a fence command, and a shorter time limit for lost clients of the file system",
-        ) from None
-    found = Found(f"free after {free_s:.1f} s", {"free after s": round(free_s, 1)})
-    if free_s > _FREE_LATE_S:
-        raise Failed(
-            f"the locks of a lost node are free after {free_s:.0f} s: its addresses move within a second, "
-            "but until then the files that it had locked cannot be used",
-            found=found,
-        )
-    return found
-
-
 TESTS: Final = (
     Test(
         "locks.exclusive",
@@ -258,13 +224,4 @@ TESTS: Final = (
         is_needed=False,
         rest_s=0.5,
     ),
-)
-
-#: Comes last, because a node leaves the run.
-LAST: Final = Test(
-    "locks.silent",
-    "a node that is cut off",
-    "files of a lost node stay blocked after its addresses have moved",
-    silent,
-    is_needed=False,
 )

@@ -10,6 +10,7 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.nftables import Nftables
+from ctdbpy.qualify.deeds.nfs import nfs_unlock
 from ctdbpy.qualify.deeds.state import State, wait_until
 
 TABLE: Final = "inet ctdbpy_qualify"
@@ -26,10 +27,10 @@ table {TABLE} {{
 }}
 """
 #: The cut begins this late, so that the answer still leaves the host.
-_BEGIN_S: Final = 0.3
+BEGIN_S: Final = 0.3
 
 
-def cut_off(_state: State, *, seconds: float) -> None:
+def cut_off(state: State, *, seconds: float) -> None:
     """Drop all packets from and to other hosts for some time. Returns before that begins.
 
     A process of its own does it. It ends the cut whatever happens to the worker and its login.
@@ -45,12 +46,13 @@ def cut_off(_state: State, *, seconds: float) -> None:
             # With the hand's line open here, the worker could not notice the hand's end.
             os.closerange(0, 1024)
             packets = Nftables()
-            wait_until(time.monotonic() + _BEGIN_S)
+            wait_until(time.monotonic() + BEGIN_S)
             packets.run(_CUT)
             try:
                 wait_until(time.monotonic() + seconds)
             finally:
                 packets.run(f"delete table {TABLE}")
+            nfs_unlock(state)
         finally:
             os._exit(0)
 

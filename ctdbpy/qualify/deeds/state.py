@@ -10,15 +10,17 @@ import time
 from dataclasses import dataclass, field
 
 from ctdbpy.host.inotify import Inotify
+from ctdbpy.net.nfs3 import Lock
 
 
 @dataclass(slots=True)
 class State:
-    """Open files by path, sockets by name, and the directory that is watched."""
+    """Open files by path, sockets by name, the directory that is watched, and a lock at the NFS server."""
 
     files: dict[str, int] = field(default_factory=dict)
     sockets: dict[str, socket.socket] = field(default_factory=dict)
     watch: Inotify | None = None
+    nfs_lock: Lock | None = None
 
     def file(self, path: str) -> int:
         """The descriptor of a file. It is opened for reading and writing at first use, and stays open."""
