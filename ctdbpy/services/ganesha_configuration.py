@@ -5,7 +5,7 @@ An NFSv4 client may claim its locks only from a server that knows the client fro
 directory for each of its clients, named after the client. To take over clients of another server, it reads
 such directories below RecoveryRoot/WORD/RecoveryDir when it gets `5:WORD` over D-Bus.
 
-Source: nfs-ganesha 4.3 and 6.2, ganesha-core-config(8) and src/SAL/recovery/.
+Source: nfs-ganesha 4.3, 6.5 and 9.14, ganesha-core-config(8) and src/SAL/recovery/.
 """
 
 from __future__ import annotations
@@ -62,10 +62,15 @@ class GaneshaConfiguration:
         found = []
         for export in _blocks(self._text, "EXPORT"):
             if not _is_local(export) and _fsals(export) - _MEMORY_FSALS and self._is_writable(export):
-                versions = _values(export, "Protocols", _LIST) or _values(self._defaults, "Protocols", _LIST)
-                if not versions or "3" in "".join(versions):
-                    found += _values(export, name)[:1]
+                found += _values(export, name)[:1] if self._offers(export, 3) else []
         return found
+
+    def uses_fsal(self, name: str, version: int) -> bool:
+        """Whether a writable export with this FSAL is offered by this version of NFS."""
+        return version in self.versions and any(
+            name in _fsals(export) and self._is_writable(export) and self._offers(export, version)
+            for export in _blocks(self._text, "EXPORT")
+        )
 
     @property
     def has_remote_storage(self) -> bool:
@@ -170,6 +175,10 @@ class GaneshaConfiguration:
     @property
     def _directory(self) -> str:
         return self.value("RecoveryDir", "v4recov")
+
+    def _offers(self, export: str, version: int) -> bool:
+        versions = _values(export, "Protocols", _LIST) or _values(self._defaults, "Protocols", _LIST)
+        return not versions or str(version) in "".join(versions)
 
     def _is_writable(self, export: str) -> bool:
         # An export's blocks CLIENT may allow more than the export itself.

@@ -431,6 +431,17 @@ class Ganesha(Server):
                 "set 'Grace_Period = 10' in the block NFSv4 on all nodes; "
                 "the cluster extends it while clients are missing"
             )
+        # glusterfs_lock_op2: 4.3 closes the file of an NFSv4 lock at once; 6.5 and 9.14 ignore a denial.
+        if configuration.uses_fsal("GLUSTER", 4):
+            found.append(
+                "with the FSAL GLUSTER, NFSv4 clients of two nodes can get the same lock: "
+                "set 'Protocols = 3' for exports whose clients need locks, and enable 61.nlm-forward"
+            )
+        elif configuration.uses_fsal("GLUSTER", 3) and self._release >= 6:
+            found.append(
+                "the FSAL GLUSTER of this NFS-Ganesha grants locks that GlusterFS denies: "
+                "it needs 61.nlm-forward, and SMB clients must not lock the same files"
+            )
         # Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
         if configuration.value("Enable_UDP").lower() not in _OFF and self._release == 6:
             found.append(
