@@ -13,6 +13,7 @@ import importlib
 import json
 import os
 import re
+import select
 import site
 import threading
 import time
@@ -30,7 +31,9 @@ _PARALLEL_MAX: Final = 256
 _HAS_SESSIONS: Final = ("up:reconnect", "up:rejoin", "up:clientreplay", "up:active", "up:stopping")
 #: An MDS ends blocklisted sessions by itself. Asking it to takes another round, so it first gets this time.
 _NOTICE_S: Final = 0.3
-_ENDED: Final = ("killing", "closed")
+#: A session keeps its locks until the MDS has journalled its end, which may wait for a lost OSD.
+_JOURNAL_S: Final = 5.0
+_POLL_S: Final = 0.05
 #: Finds the host in "v1:10.0.0.1:0/123" and in "[fd00::1]:0/123".
 _HOST: Final = re.compile(r"(?:(\d+(?:\.\d+){3})|\[([0-9a-f:.]+)\]):\d+/")
 _TIMEOUTS: Final = {"client_mount_timeout": "15", "rados_mon_op_timeout": "15"}
@@ -79,11 +82,12 @@ class CephFs:
             raise HostError(f"node {pnn} has not told its address for Ceph, and {private} has no session")
         with ThreadPoolExecutor(_PARALLEL_MAX) as pool:
             list(pool.map(self._blocklist, {each.address for each in sessions}))
-            left, until_s = set(sessions), time.monotonic() + _NOTICE_S
-            while left and time.monotonic() < until_s:
-                left.intersection_update(self._sessions(hosts))
+            left = self._wait_for_end(sessions, hosts, _NOTICE_S)
             list(pool.map(self._evict, left))
-        return f"sessions from {', '.join(hosts)} evicted: {len({each.client_id for each in sessions})}"
+        done = f"sessions from {', '.join(hosts)} evicted: {len({each.client_id for each in sessions})}"
+        if self._wait_for_end(left, hosts, _JOURNAL_S):
+            return f"{done}; the MDS has not freed their locks yet, so NFSv4 clients may lose theirs"
+        return done
 
     def probe(self) -> dict[str, str | None]:
         return self._probes.run()
@@ -109,8 +113,17 @@ class CephFs:
             _Session(fs, mds, session["id"], session["inst"].split()[-1])
             for fs, mds in serving_mds(self._ask("", "fs dump"), self._fs, self._used)
             for session in self._ask(mds, "session ls")
-            if session["state"] not in _ENDED and any(host in hosts for host in hosts_in(session["inst"]))
+            if session["state"] != "closed" and any(host in hosts for host in hosts_in(session["inst"]))
         ]
+
+    def _wait_for_end(
+        self, sessions: Collection[_Session], hosts: Collection[str], timeout_s: float
+    ) -> set[_Session]:
+        """Returns the sessions that are left."""
+        left, until_s = set(sessions), time.monotonic() + timeout_s
+        while left and (left := left.intersection(self._sessions(hosts))) and time.monotonic() < until_s:
+            select.select([], [], [], _POLL_S)
+        return left
 
     def _blocklist(self, address: str) -> None:
         self._ask("", "osd blocklist", blocklistop="add", addr=address)
