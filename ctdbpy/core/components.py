@@ -166,7 +166,7 @@ class Components:
         self.fence_checks = FenceChecks(state, self.runner)
         self.fencing = Fencing(state, self.runner, self.watchdogs, self.third_nodes, self.fence_checks)
         self.shared_disk = SharedDisk(state)
-        self.storage = Storage(state, self.runner, self.routing, self.events, self.third_nodes)
+        self.storage = Storage(state, self.runner, self.routing, self.third_nodes)
         self.agreeing = Agreeing(state, self.cluster_lock)
         self.fitness = Fitness(state, self.bans)
         self.sites = Sites(state, self.agreements, self.serve_lease)

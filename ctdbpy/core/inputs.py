@@ -609,12 +609,14 @@ class EventEnded:
     gave way or was stopped, another errno if the event could not run.
     text: What failed, and in which script. With status 0: enabled scripts that were left out, if any.
     is_empty: No script is enabled, so none has run.
+    has_nfs: A script for NFS has run.
     """
 
     event_id: int
     status: int
     text: str = ""
     is_empty: bool = False
+    has_nfs: bool = False
 
 
 @immutable

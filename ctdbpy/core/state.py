@@ -86,7 +86,8 @@ class NodeConfig:
     watchdog_ms: A watchdog resets this host after this time if its guard does not feed it; 0: there is none.
     watchdog_problem: What is wrong with the configured watchdog.
     mistakes: What is wrong with the configuration, although the node can start with it.
-    scripts_first: Event scripts run before an address is put on an interface or removed from it.
+    scripts_first: Event scripts run before an address is put on an interface or removed from it. None: as
+    soon as a script for NFS has run.
     shutdown_wait_s: How long a node that shuts down waits until others have taken its addresses.
     shutdown_extra_s: How long it then still serves records: clients claim their open files at other nodes.
     version: The version that this node tells upstream's daemons. release: The version of this program.
@@ -115,7 +116,7 @@ class NodeConfig:
     public_addresses: tuple[PublicAddress, ...] = ()
     moves_addresses: bool = True
     puts_addresses: bool = True
-    scripts_first: bool = False
+    scripts_first: bool | None = None
     shutdown_wait_s: float = 10.0
     shutdown_extra_s: float = 0.0
     wall_offset_s: float = 0.0
@@ -299,6 +300,7 @@ class State:
         #: There are fence devices. `NodesRead` may change that.
         self.fences = config.fences
         self.storage = StorageFacts()
+        self.scripts_first = bool(config.scripts_first)
         self.history = NodeHistory(config.pnn, config.first_event)
         self._listeners: dict[int, Callable[[int, bytes], None]] = {}
 

@@ -14,6 +14,7 @@ import os
 import sys
 from collections import deque
 from collections.abc import Callable, Coroutine, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -68,12 +69,14 @@ class Outcome:
 
     status: 0, ENOEXEC (a script failed), ETIMEDOUT, ECANCELED, or the errno that kept all scripts from
     running. ENOENT means that this component has no directory of scripts. text: the reason; with status 0,
-    the scripts' troubles, and those that were left out. is_empty: no script is enabled.
+    the scripts' troubles, and those that were left out. is_empty: no script is enabled. has_nfs: a script
+    for NFS has run.
     """
 
     status: int
     text: str = ""
     is_empty: bool = False
+    has_nfs: bool = False
 
 
 @immutable
@@ -270,10 +273,11 @@ class EventRunner:
             if order.event == STARTUP:
                 component.starts.node_started(scripts_run.ends, summary)
             outcome = _outcome(order, summary, scripts_run.ends)
+            ran = tuple(end.name for end in scripts_run.ends if end.result != -errno.ENOEXEC)
             if outcome.status == 0 and order.event == MONITOR:
-                is_empty = all(end.result == -errno.ENOEXEC for end in scripts_run.ends)
                 troubles = [component.starts.troubles, *(t for end in scripts_run.ends for t in end.troubles)]
-                outcome = Outcome(0, "; ".join(filter(None, troubles)), is_empty)
+                outcome = Outcome(0, "; ".join(filter(None, troubles)), not ran)
+            outcome = replace(outcome, has_nfs=any("nfs" in name for name in ran))
         finally:
             for child in scripts_run.hung:
                 self._spawn(f"end hung event {order.event}", self._end_hung(order.event, child))

@@ -212,7 +212,11 @@ class NodeHost:
             if outcome.status == errno.ENOENT:
                 # Without a directory of scripts there is nothing to run, so nothing has failed.
                 outcome = Outcome(0, is_empty=True)
-            self.step(inputs.EventEnded(effect.event_id, outcome.status, outcome.text, outcome.is_empty))
+            self.step(
+                inputs.EventEnded(
+                    effect.event_id, outcome.status, outcome.text, outcome.is_empty, outcome.has_nfs
+                )
+            )
 
         run = self.events.run(Order(effect.name, effect.args, effect.timeout_s), ended)
         if run.outcome is None:

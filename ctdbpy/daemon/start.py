@@ -77,7 +77,6 @@ from ctdbpy.host.logs import NOTICE, Logs, python_level
 from ctdbpy.host.notify import Notifier
 from ctdbpy.host.pidfile import PidFile
 from ctdbpy.host.realtime import lock_memory, take_precedence
-from ctdbpy.host.scripts import list_scripts
 from ctdbpy.host.unix_socket import ListeningSocket, also_at
 from ctdbpy.host.watchdog import Watchdog, arm
 from ctdbpy.net.datagrams import bind_datagrams
@@ -567,7 +566,7 @@ class _Start:
             public_addresses=core_public(configuration.public_addresses),
             moves_addresses=not settings.failover_disabled,
             puts_addresses=settings.puts_addresses,
-            scripts_first=_scripts_first(settings.scripts_first, configuration.paths),
+            scripts_first=settings.scripts_first,
             shutdown_wait_s=float(settings.shutdown_failover_timeout_s),
             shutdown_extra_s=float(settings.shutdown_extra_timeout_s),
             wall_offset_s=time.time() - now_s,
@@ -618,17 +617,3 @@ def _version(paths: Paths, environ: Mapping[str, str]) -> tuple[int, int]:
     if paths.test_mode and wanted.isdecimal() and 0 < int(wanted) <= 0xFFFFFFFF:
         return int(wanted) >> 16, int(wanted) & 0xFFFF
     return SAMBA_VERSION
-
-
-def _scripts_first(wanted: bool | None, paths: Paths) -> bool:
-    """Return whether addresses wait for event scripts. The default is yes if an NFS script is enabled.
-
-    NFS clients reclaim their locks in a grace period, which scripts begin before the address moves.
-    """
-    if wanted is not None:
-        return wanted
-    try:
-        scripts = list_scripts(paths.event_scripts)
-    except OSError:
-        return False
-    return any(script.is_enabled and "nfs" in script.name for script in scripts)

@@ -11,7 +11,7 @@ from typing import Final
 
 from ctdbpy.config.nfs_checks import Check
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services import addresses, ganesha_restart, nfs_checks, nfs_grace, shares, state, supervisor
+from ctdbpy.services import addresses, ganesha_restart, nfs_checks, nfs_grace, shares, supervisor
 from ctdbpy.services.checks import checking, locked
 from ctdbpy.services.event import Event
 from ctdbpy.services.nfs_server import Ganesha, Offer, Server, foreign_callout, server_of
@@ -35,7 +35,9 @@ def run(event: Event) -> None:
             _start(event, server_of(event))
         case "shutdown":
             server_of(event).stop()
-        case "startrelease" | "startipreallocate":
+        case "startrelease":
+            _before_release(event, server_of(event))
+        case "startipreallocate":
             _begin_grace(event, server_of(event))
         case "takeip":
             # Samba's daemon 4.17 does not send startipreallocate, so the grace period may have to begin here.
@@ -105,10 +107,11 @@ def tell_clients(event: Event, server: Server) -> None:
 
 
 def _start(event: Event, server: Server) -> None:
-    nfs_checks.forget(state_of(event))
+    state = state_of(event)
+    nfs_checks.forget(state)
     for name in nfs_grace.holds(event):  # Their deadlines may be from before a reboot.
         nfs_grace.end_hold(event, name)
-    (state_of(event) / "hosted").unlink(missing_ok=True)
+    (state / "hosted").unlink(missing_ok=True)
     event.warnings.extend(_complaints(event, server))
     shares.before_start(event, _sharing(server))
     server.stop()
@@ -142,8 +145,20 @@ def _can_check(server: Server, check: Check) -> bool:
     return check.program != "rquotad" or bool(check.command("check")) or server.has_quotas
 
 
+def _before_release(event: Event, server: Server) -> None:
+    """Begin a grace period before the file system frees a lost node's locks. Raises ServiceError.
+
+    The database does not answer now, so it is not known whether that node had NFSv4 clients.
+    """
+    own = server.clients_4()
+    if server.begins_grace_at_once and (own is not None or not is_forwarding(event)):
+        # The hold comes first, because a server that waits for the lost node may answer too late.
+        nfs_grace.hold(event, nfs_grace.TAKEOVER, nfs_grace.PATIENCE_S - server.grace_s)
+        server.recover(own or set())
+
+
 def _begin_grace(event: Event, server: Server) -> None:
-    """Begin a grace period before any locks are released: clients can claim old locks, and get no new ones.
+    """Begin a grace period before any address moves: clients can claim old locks, and get no new ones.
 
     With a lock node (61.nlm-forward) this is done only if there are NFSv4 clients; a new lock node begins its
     own grace period. If the server cannot begin one, that is a warning and addresses still move, because
@@ -156,7 +171,7 @@ def _begin_grace(event: Event, server: Server) -> None:
             clients = set() if own is None else own | _others_4(event, server)
             if clients or not is_forwarding(event):
                 server.recover(clients)
-                if event.name in ("startrelease", "startipreallocate"):
+                if event.name == "startipreallocate":
                     nfs_grace.hold(event, nfs_grace.TAKEOVER, nfs_grace.PATIENCE_S - server.grace_s)
         except ServiceError as error:
             event.warnings.append(f"{error}: other clients may get locks before their holders claim them")
@@ -166,8 +181,6 @@ def _begin_grace(event: Event, server: Server) -> None:
 
 def _others_4(event: Event, server: Server) -> set[str]:
     """The recorded NFSv4 clients of all nodes. The grace period waits for those of newly lost nodes."""
-    if event.name == "startrelease":  # The database does not answer during a recovery.
-        return set(state.read(state_of(event) / "clients-4") or ())
     listed, active = _listed_4(event)
     for pnn, clients in listed.items():
         if pnn in active:
@@ -295,7 +308,6 @@ def _monitor(event: Event, server: Server) -> None:
     try:
         with Records(event) as records:
             nfs_clients.forget_nodes(event, records)
-            state.write(state_of(event) / "clients-4", sorted(set().union(*records.version_4().values())))
             if not is_forwarding(event):
                 nfs_clients.carry_over(event, server, records)
     except CtdbpyError as error:

@@ -150,7 +150,7 @@ def _start_reallocate(
     The leader waits for the scripts only if `scripts first` is set.
     """
     work = _get_ready(components)
-    if components.state.config.scripts_first:
+    if components.state.scripts_first:
         return _when_done(work)
     components.runner.spawn("startipreallocate", work)
     return OK

@@ -160,7 +160,13 @@ def _leave_out(components: Components, request: Request, pnn: int) -> Reply:
 async def _start_release(components: Components, request: Request, pnn: int) -> Reply:
     if request.client is not None or request.pnn != components.state.leader:
         return refuse("only the leader of this node may have a node released")
-    problem = await components.storage.start_release(pnn)
+    if not components.state.scripts_first:
+        return OK
+    # A lock request that waits for the lost node has passed the check for a grace period already. It has to
+    # end while the file system still denies it.
+    error = await components.storage.disconnect(pnn)
+    result = await components.events.run("startrelease")
+    problem = error if result.is_good else result.text
     return refuse(problem) if problem else OK
 
 

@@ -106,6 +106,9 @@ class Events:
     def ended(self, ended: EventEnded) -> None:
         """The scripts of an event have run, or could not."""
         name, promise = self._running.pop(ended.event_id)
+        if ended.has_nfs and self._state.config.scripts_first is None:
+            # NFS clients reclaim their locks in a grace period, which scripts begin before an address moves.
+            self._state.scripts_first = True
         result = EventResult(ended.status, ended.text, ended.is_empty)
         if result.timed_out and EVENTS[name].forgives_timeout:
             self._state.log(LogLevel.ERROR, f"{ended.text}; this node goes on as if the event had succeeded")

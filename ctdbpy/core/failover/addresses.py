@@ -119,7 +119,7 @@ class Addresses:
         entry.is_put = False
         entry.owes_scripts = True
         self._state.log(LogLevel.NOTICE, f"takes {full(entry)} on interface {interface}")
-        if self._state.config.scripts_first:
+        if scripts_first := self._state.scripts_first:
             self._tell_scripts(entry)
             problem = await self._takeips[entry.address]
             if entry.order_number != order_number:
@@ -140,7 +140,7 @@ class Addresses:
         entry.is_put = True
         entry.refusals = 0
         self._announce(entry, (*inherited, *entry.orphans))
-        if not self._state.config.scripts_first:
+        if not scripts_first:
             self._tell_scripts(entry)
         return ""
 
@@ -257,7 +257,8 @@ class Addresses:
         self._say_goodbye(entry)
         if ports:
             await self.operations.part(entry)
-        if self._state.config.scripts_first and interface and entry.order_number == order_number:
+        scripts_first = self._state.scripts_first
+        if scripts_first and interface and entry.order_number == order_number:
             await self._releaseip(entry, interface)
         error = "" if entry.order_number != order_number else await self.operations.remove(entry)
         if entry.order_number != order_number:
@@ -268,7 +269,7 @@ class Addresses:
             return f"cannot release {full(entry)}: {error}"
         self.table.vacate(entry)
         entry.is_put = False
-        if interface and not self._state.config.scripts_first:
+        if interface and not scripts_first:
             self._runner.spawn(f"releaseip {entry.address}", self._releaseip(entry, interface))
         return ""
 

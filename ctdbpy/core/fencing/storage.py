@@ -16,7 +16,6 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from ctdbpy.core.effects import DisconnectStorage, LogLevel, ProbeStorage, ReleaseNode
-from ctdbpy.core.events.events import Events
 from ctdbpy.core.fencing.fencing import is_unaccounted
 from ctdbpy.core.fencing.third_nodes import ThirdNodes
 from ctdbpy.core.inputs import DiskSight, StorageDisconnected, StoragePrepared, StorageProbed
@@ -40,13 +39,10 @@ UNPROVEN: Final = "the other nodes went on without this one, and its file system
 class Storage:
     """Keeps `state.storage`."""
 
-    def __init__(
-        self, state: State, runner: Runner, routing: Routing, events: Events, third_nodes: ThirdNodes
-    ) -> None:
+    def __init__(self, state: State, runner: Runner, routing: Routing, third_nodes: ThirdNodes) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
-        self._events = events
         self._third_nodes = third_nodes
         #: By pnn: until when the announcement of that node's release counts.
         self._announced_until_s: dict[int, float] = {}
@@ -90,46 +86,40 @@ class Storage:
         state = self._state
         if not (state.config.has_storage_driver and state.policy.uses_leases):
             return
-        for pnn in sorted(state.membership.may_serve):
-            # A node that others hear gives up by itself, and can still answer the file system.
-            if self._is_lost(pnn) and not await self._third_nodes.ask(pnn):
-                await self.announce([pnn])
-                for member in members:
-                    state.send_message(member, SRVID_RELEASE_NODE, U32.pack(pnn))
+        # A node that others hear gives up by itself, and can still answer the file system.
+        serving = sorted(state.membership.may_serve)
+        lost = [pnn for pnn in serving if self._is_lost(pnn) and not await self._third_nodes.ask(pnn)]
+        await self.announce(lost)
+        for pnn in lost:
+            for member in members:
+                state.send_message(member, SRVID_RELEASE_NODE, U32.pack(pnn))
 
     async def announce(self, lost: Iterable[int]) -> None:
         """As leader, wait until all members are ready for a release. One that fails does not prevent it."""
-        state = self._state
+        state, timeout_s = self._state, self._state.tunables.takeover_timeout
         if not state.config.has_storage_driver:
             return
-        for pnn in lost:
-            if state.now_s < self._announced_until_s.get(pnn, 0.0):
-                continue
-            timeout_s = state.tunables.takeover_timeout
-            asked = {
-                member: self._routing.call(member, Control.START_RELEASE, U32.pack(pnn), timeout_s=timeout_s)
-                for member in state.main_active()
-            }
-            for member, answer in asked.items():
-                if not (reply := await answer).is_good:
-                    text = f"node {member} is not ready for the release of node {pnn}: {reply.error}"
-                    state.log(LogLevel.WARNING, f"{text}; NFS clients may lose their locks")
-            self._announced_until_s[pnn] = state.now_s + ANNOUNCED_S
+        due = [pnn for pnn in lost if state.now_s >= self._announced_until_s.get(pnn, 0.0)]
+        asked = [
+            (member, self._routing.call(member, Control.START_RELEASE, U32.pack(pnn), timeout_s=timeout_s))
+            for pnn in due
+            for member in state.main_active()
+        ]
+        for member, answer in asked:
+            # An older release refuses the control, which matters only with NFS.
+            if not (reply := await answer).is_good and state.scripts_first:
+                text = f"node {member} is not ready for the release of a lost node: {reply.error}"
+                state.log(LogLevel.WARNING, f"{text}; NFS clients may lose their locks")
+        self._announced_until_s |= dict.fromkeys(due, state.now_s + ANNOUNCED_S)
 
-    async def start_release(self, pnn: int) -> str:
-        """Get ready for the release of a lost node. Returns the error, or ""."""
-        state, error = self._state, ""
-        if not state.config.scripts_first:
+    async def disconnect(self, pnn: int) -> str:
+        """Let requests go on that wait for the servers of a lost node. Returns the error, or ""."""
+        state = self._state
+        if not (state.config.has_storage_driver and state.has_majority and self._is_lost(pnn)):
             return ""
-        if state.config.has_storage_driver and state.has_majority and self._is_lost(pnn):
-            # A lock request that waits for the lost node has passed the check for a grace period already.
-            # It has to end while the file system still denies it.
-            request_id, done = self._disconnects.new()
-            addresses = state.storage.peers.get(pnn, ())
-            state.emit(DisconnectStorage(request_id, state.nodes[pnn].address, addresses))
-            error = await done
-        result = await self._events.run("startrelease")
-        return error if result.is_good else result.text
+        request_id, done = self._disconnects.new()
+        state.emit(DisconnectStorage(request_id, state.nodes[pnn].address, state.storage.peers.get(pnn, ())))
+        return await done
 
     def disconnected(self, disconnected: StorageDisconnected) -> None:
         """The driver has answered."""

@@ -47,7 +47,15 @@ def test_each_event_gets_its_own_result(state: State) -> None:
 def test_in_a_recovery_only_some_events_run(state: State, name: str) -> None:
     state.set_recmode(RecoveryMode.ACTIVE, "test")
     promise = Events(state).run(name)
-    allowed = name in {"init", "setup", "startrecovery", "shutdown", "startipreallocate", "ipreallocated"}
+    allowed = name in {
+        "init",
+        "setup",
+        "startrecovery",
+        "startrelease",
+        "shutdown",
+        "startipreallocate",
+        "ipreallocated",
+    }
     assert promise.done is not allowed
     if not allowed:
         assert "recovery" in promise.result().text

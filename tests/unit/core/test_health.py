@@ -250,6 +250,16 @@ def test_programs_are_told_of_addresses_even_if_scripts_fail(
     assert [each for each in of_kind(harness.effects, SendMessage) if each.srvid == srvid]
 
 
+@pytest.mark.parametrize(("setting", "waits"), [(None, True), (False, False)])
+def test_addresses_wait_for_an_nfs_script_that_was_enabled_after_the_start(setting, waits):
+    harness = Harness(scripts_first=setting)
+    harness.verdicts["startipreallocate"] = (errno.ETIMEDOUT, "60.nfs hung")
+    assert harness.ask(Control.START_IPREALLOCATE).status == 0
+    harness.verdicts["monitor"] = (0, "", False, True)
+    harness.advance(20)
+    assert (harness.ask(Control.START_IPREALLOCATE).status != 0) is waits
+
+
 def test_a_node_ends_when_its_shutdown_scripts_have_ended() -> None:
     harness = Harness()
     harness.hold_events = True

@@ -119,6 +119,15 @@ def test_an_event_without_scripts_succeeds(tmp_path: Path) -> None:
     at(tmp_path, body)
 
 
+def test_an_event_tells_that_a_script_for_nfs_has_run(tmp_path):
+    script(tmp_path, "60.nfs.script", "true")
+
+    async def body(place):
+        assert await place.run("init") == Outcome(0, has_nfs=True)
+
+    at(tmp_path, body)
+
+
 def test_troubles_of_scripts_are_the_text_of_a_successful_monitor_event(tmp_path: Path) -> None:
     script(tmp_path, "10.a.script", "echo TROUBLE: one; echo only for the log")
     script(tmp_path, "20.b.script", "echo TROUBLE: two")

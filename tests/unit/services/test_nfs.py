@@ -142,6 +142,27 @@ def test_a_short_grace_period_is_advised(nfs: Nfs) -> None:
     assert "set 'Grace_Period = 10'" in nfs.event("check").said
 
 
+@pytest.mark.parametrize(
+    ("release", "versions", "fault"),
+    [("4.3", "3, 4", "can get the same lock"), ("9.14", "3", "that GlusterFS denies"), ("4.3", "3", "")],
+)
+def test_the_faults_of_the_fsal_gluster_are_named(nfs, release, versions, fault):
+    nfs.program("ganesha.nfsd", f"echo NFS-Ganesha Release = V{release}")
+    nfs.configure(f"EXPORT {{ Access_Type = RW; Protocols = {versions}; FSAL {{ Name = gluster; }} }}")
+    said = nfs.event("check").said
+    assert fault in said if fault else "GLUSTER" not in said
+
+
+def test_before_a_release_a_grace_period_begins_unless_the_lock_node_has_all_locks(nfs):
+    nfs.configure("NFS_CORE_PARAM { Protocols = 3; }")
+    well(nfs.event("startrelease"))
+    assert nfs.calls("dbus-send") == []
+    nfs.version_4("")
+    well(nfs.event("startrelease"))
+    (call,) = nfs.calls("dbus-send")
+    assert call.endswith(f"{GRACE}5:192.0.0.8")
+
+
 def test_a_port_mapper_that_does_not_run_is_started(nfs: Nfs) -> None:
     nfs.program("systemctl", '[ "$1" != is-active ]')
     well(nfs.event("startup"))
