@@ -218,6 +218,11 @@ class Rebuild(ControlRound):
             if known.get(pnn, INVALID_GENERATION) != INVALID_GENERATION and fetched.copies[db_id].number
         ]
         last = self._latest(nodes, db_id)
+        state = self.state
+        has_served = state.policy.uses_leases and bool(state.membership.trusted_generations)
+        if has_served and last == INVALID_GENERATION and state.pnn not in known:
+            # The members have served without this database, or have attached it since they were asked.
+            last = state.generation
         stale = [pnn for pnn in nodes if pnn in known and is_later(last, known[pnn])]
         for pnn in stale:
             if pnn not in self._told_stale:

@@ -340,3 +340,23 @@ def test_a_leader_that_is_in_no_map_keeps_its_lease() -> None:
     assert cluster.nodes[0].node.state.leader == 2
     (*_, told) = of_kind(cluster.nodes[0].effects, UpdateGuard)
     assert told.linked == (1, 2)
+
+
+def test_a_stale_copy_does_not_count_although_the_members_have_not_attached_its_database():
+    """A program may attach it, and change records, while the recovery begins."""
+    cluster = running()
+    stored(cluster, 0, VOLATILE)[b"k"] = RecordHeader(99, 0, 0, 0).pack() + b"stale"
+    for pnn in (1, 2):
+        cluster.kill(pnn)
+    cluster.advance(2)
+    cluster.dead.add(0)
+    for pnn in (1, 2):
+        cluster.restart(pnn)
+    cluster.advance(20)
+    agree(cluster, 1, 2)
+    cluster.dead.clear()
+    for pnn in (1, 2):
+        cluster.link(0, pnn)
+    cluster.advance(10)
+    agree(cluster, 0, 1, 2)
+    assert [stored(cluster, pnn, VOLATILE) for pnn in range(3)] == [{}] * 3
