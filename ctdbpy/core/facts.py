@@ -136,6 +136,11 @@ class Membership:
     #: Connected nodes that the map leaves out, and since when. Their leases are not confirmed either.
     excluded_since_s: dict[int, float] = field(default_factory=dict)
 
+    def note_leader(self, pnn: int) -> None:
+        """Until this node gets its first map, its leader is the only node that it knows to serve."""
+        if self.last_generation == INVALID_GENERATION:
+            self.may_serve = {pnn}
+
     def begin_recovery(self, serving: set[int]) -> None:
         """This node leads a recovery, and has found out which nodes may serve until it ends."""
         self.may_serve = serving

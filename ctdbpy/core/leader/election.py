@@ -235,6 +235,7 @@ class Election:
             self._log_end(f"node {leader} leads")
         if (self._role, state.leader) != (Role.FOLLOWER, leader):
             state.log(LogLevel.NOTICE, f"leader is node {leader}")
+        state.membership.note_leader(leader)
         term = self._term_of(leader)
         timeout_s = state.config.leader_timeout_s + state.link_allowance_s
         self._enter(Role.FOLLOWER, timeout_s, leader, term if _is_of(term, leader) else None)

@@ -548,3 +548,13 @@ def test_an_administrator_may_confirm_that_a_node_is_off() -> None:
     assert logged(cluster, 2, "node 0 is taken for fenced: asked for by")
     assert confirm(0) == -1, "nothing waits for it any more"
     assert not cluster.nodes[2].node.state.own.flags & NodeFlag.BANNED
+
+
+def test_a_node_that_has_never_had_a_map_fences_the_leader_that_it_has_followed():
+    """That leader may serve alone, beside a stopped node."""
+    cluster = DelayingCluster(3, quorum=Quorum.MAJORITY, fences=True)
+    cluster.delay(2, 0, Control.START_RECOVERY)
+    cluster.advance_until_delayed()
+    lose(cluster, 2)
+    cluster.advance(10)
+    assert orders(cluster, 1) == [2]
