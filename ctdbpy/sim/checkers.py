@@ -192,11 +192,10 @@ class NoLostWrites(Checker):
         for db_id in {db_id for db_id, _ in self.least}:
             survivors = self.history.survivors(db_id)
             self._only(db_id, survivors)
-            if survivors:
-                for each in self.most:
-                    if each[0] == db_id:
-                        held = (survivors, *self.history.departed)
-                        self.most[each] = max(counters.get(each[1], 0) for counters in held)
+            for each, most in self.most.items():
+                if each[0] == db_id:
+                    held = (survivors or {each[1]: most}, *self.history.departed)
+                    self.most[each] = max(counters.get(each[1], 0) for counters in held)
 
     def node_gone(self, node: SimNode) -> None:
         for db_id in {db_id for db_id, _ in self.least}:
