@@ -81,12 +81,14 @@ class Guest:
 
     def _command(self) -> list[str]:
         name = f"guest{self.address.rpartition('.')[2]}"
-        words = f"console=ttyS0 panic=-1 guest.address={self.address}/24 guest.name={name}"
+        # With random addresses, qemu would translate each library again for each process.
+        words = f"console=ttyS0 panic=-1 norandmaps guest.address={self.address}/24 guest.name={name}"
         card = "52:54:00:00:00:" + format(int(self.address.rpartition(".")[2]), "02x")
         return [
             # The guest always uses processor time, on a machine that the nodes need, too.
             *("nice", "-n", "19", "qemu-system-x86_64"),
-            *("-accel", "tcg", "-cpu", "max", "-m", "512", "-nodefaults", "-display", "none", "-no-reboot"),
+            *("-accel", "tcg", "-cpu", "qemu64", "-m", "512"),
+            *("-nodefaults", "-display", "none", "-no-reboot"),
             *("-kernel", str(_KERNEL / "vmlinuz"), "-initrd", str(_KERNEL / "initrd"), "-append", words),
             *("-serial", "file:/var/log/guest.log", "-serial", "stdio", "-device", "virtio-rng-pci"),
             "-virtfs",
