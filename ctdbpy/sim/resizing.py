@@ -42,6 +42,8 @@ class Administrator:
         #: True if the next change of the agreement is to be interrupted.
         self._is_trap = False
         self._is_over = False
+        #: Until then a node that is being removed may still run, so no file without it is spread.
+        self._removal_ends_s = 0.0
 
     def resize(self) -> None:
         """Add or remove a node.
@@ -49,6 +51,8 @@ class Administrator:
         As with the real tools, all nodes must have agreed on the last change before.
         """
         present = self._cluster.history.present
+        if self._world.now_s < self._removal_ends_s:
+            return
         if not all(self._has_agreed(node) for node in present if node.is_up):
             return
         grows = len(present) < NODES_MAX if len(present) == NODES_MIN else self._world.random.random() < 0.5
@@ -121,6 +125,7 @@ class Administrator:
         delay_s, life = self._world.random.uniform(0.3, 1.0), node.life
         if node.is_fenced:
             # A deleted node is not fenced any more. If it hangs, the administrator switches it off first.
+            self._removal_ends_s = self._world.now_s + delay_s
             self._world.later(delay_s, lambda: node.power_off() if node.is_up and node.life == life else None)
         self._spread(delay_s)
         if self._world.random.random() < GHOSTS:
