@@ -7,12 +7,14 @@ It prints a line for each attempt: the directory, and "ok" or what has gone wron
 from __future__ import annotations
 
 import fcntl
+import itertools
 import os
 import sys
 import threading
 import time
 
 _PAUSE_S = 0.5
+NEW_FILES = 100
 STOLEN = "the rival has got the lock"
 
 
@@ -38,6 +40,18 @@ def steal(directory):
             raise OSError(STOLEN)
 
 
+def lock_new_file(path):
+    fcntl.lockf(os.open(path, os.O_RDWR), fcntl.LOCK_EX)
+    os._exit(0)
+
+
+def arrive(directory):
+    """End when a new open and lock have succeeded. Each attempt is new, because Linux retries ever later."""
+    for number in itertools.count():
+        threading.Thread(target=lock_new_file, args=(f"{directory}/new-{number % NEW_FILES}",)).start()
+        yield
+
+
 def repeat(role, directory):
     try:
         for _ in role(directory):
@@ -48,6 +62,6 @@ def repeat(role, directory):
 
 
 if __name__ == "__main__":
-    role = {"hold": hold, "steal": steal}[sys.argv[1]]
+    role = {"hold": hold, "steal": steal, "arrive": arrive}[sys.argv[1]]
     for each in sys.argv[2:]:
         threading.Thread(target=repeat, args=(role, each)).start()
