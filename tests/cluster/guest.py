@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A virtual machine with Debian's own kernel beside a client host of a lab, for clients that live in the
-kernel.
+"""Virtual machines with Debian's own kernel in a lab, for clients and servers that live in the kernel.
 
 The machine's kernel may lack NFS and SMB clients, and all lab hosts share it. A guest has its own kernel. It
 needs no hardware support, and boots in some 15 s.
@@ -11,6 +10,7 @@ from __future__ import annotations
 import base64
 import socket
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, Final
 
@@ -20,9 +20,11 @@ _ROOT: Final = Path(__file__).resolve().parents[2]
 _KERNEL: Final = _ROOT / ".dev" / "guest"
 _BOOT_LIMIT_S: Final = 300.0
 _BUILD_LIMIT_S: Final = 300.0
-_NETWORK: Final = """
-ip link add br0 type bridge && ip link set br0 up && ip addr flush dev pub0 && ip link set pub0 master br0 &&
-ip addr add {address}/24 dev br0 && ip tuntap add dev tap0 mode tap && ip link set tap0 master br0 up
+_SIDES: Final = {"priv0": "private", "pub0": "public"}
+#: Puts a tap device for the guest beside an interface of the lab host, which loses its address.
+_BRIDGE: Final = """
+ip link add br-{0} type bridge; ip link set br-{0} up; ip addr flush dev {0}; ip link set {0} master br-{0}
+ip tuntap add dev tap-{0} mode tap; ip link set tap-{0} master br-{0} up
 """
 
 
@@ -41,12 +43,12 @@ class Guest:
             timeout=_BUILD_LIMIT_S,
         )
         self.address = address
-        lab.run(host, ["sh", "-c", _NETWORK.format(address=lab.address(host))], timeout_s=_BOOT_LIMIT_S)
+        command = self._command(*self._prepare(lab, host))
         self._console = lab.path(host, "/var/log/guest.log")
         ours, theirs = socket.socketpair()
         with open(theirs.detach(), "r+b", buffering=0) as line, self._console.open("ab") as log:
             streams: tuple[IO[bytes], IO[bytes], IO[bytes]] = (line, line, log)
-            self._process: HostProcess = lab.connect(host, self._command(), streams)
+            self._process: HostProcess = lab.connect(host, command, streams)
         self._ours = ours
         self._lines = ours.makefile("rb")
         ours.settimeout(_BOOT_LIMIT_S)
@@ -79,30 +81,27 @@ class Guest:
         self._ours.close()
         self._process.close()
 
-    def _command(self) -> list[str]:
-        name = f"guest{self.address.rpartition('.')[2]}"
-        # With random addresses, qemu would translate each library again for each process.
-        words = f"console=ttyS0 panic=-1 norandmaps guest.address={self.address}/24 guest.name={name}"
-        card = "52:54:00:00:00:" + format(int(self.address.rpartition(".")[2]), "02x")
+    def _command(self, words: str, devices: Sequence[str]) -> list[str]:
+        if self._disk:
+            shared = f"file={self._disk},format=raw,if=virtio,cache=none,aio=threads,file.locking=off"
+            devices = [*devices, "-drive", shared]
         return [
-            # The guest always uses processor time, on a machine that the nodes need, too.
+            # The guest always uses CPU time, on a machine that the nodes need, too.
             *("nice", "-n", "19", "qemu-system-x86_64"),
-            *("-accel", "tcg", "-cpu", "qemu64", "-m", "512"),
-            *("-nodefaults", "-display", "none", "-no-reboot"),
-            *("-kernel", str(_KERNEL / "vmlinuz"), "-initrd", str(_KERNEL / "initrd"), "-append", words),
+            *("-accel", "tcg", "-cpu", "qemu64", "-nodefaults", "-display", "none", "-no-reboot"),
+            *("-kernel", str(_KERNEL / "vmlinuz"), "-initrd", str(_KERNEL / "initrd")),
+            # With random addresses, qemu would translate each library again for each process.
+            *("-append", f"console=ttyS0 panic=-1 mitigations=off init_on_alloc=0 norandmaps {words}"),
             *("-serial", "file:/var/log/guest.log", "-serial", "stdio", "-device", "virtio-rng-pci"),
-            "-virtfs",
-            "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap",
-            *self._drive(),
-            *("-netdev", "tap,id=net,ifname=tap0,script=no,downscript=no"),
-            *("-device", f"virtio-net-pci,netdev=net,mac={card}"),
+            *devices,
         ]
 
-    def _drive(self) -> list[str]:
-        if not self._disk:
-            return []
-        shared = f"file={self._disk},format=raw,if=virtio,cache=none,aio=threads,file.locking=off"
-        return ["-drive", shared]
+    def _prepare(self, lab: Lab, host: str) -> tuple[str, list[str]]:
+        """Set the lab host up. Returns the kernel's command line, and qemu's options for the devices."""
+        card = _card(lab, host, "pub0", self.address)
+        lab.shell(host, f"ip addr add {lab.address(host)}/24 dev br-pub0")
+        words = f"guest.address={self.address}/24 guest.name=guest{self.address.rpartition('.')[2]}"
+        return words, ["-m", "512", *_share("host", "/"), *card]
 
     def _hear(self) -> tuple[int, str]:
         try:
@@ -112,6 +111,48 @@ class Guest:
         assert line, f"the guest says nothing; its console:\n{self.console()}"
         status, _, said = line.decode().partition(" ")
         return int(status), base64.b64decode(said).decode(errors="replace").rstrip("\n")
+
+
+class NodeGuest(Guest):
+    """A machine with systemd that takes the place of a lab's node, with its name and both addresses."""
+
+    def __init__(self, lab: Lab, host: str, image: Path) -> None:
+        """Boot from an image. At the first boot, the files of `files(lab, host)` are put on top of it."""
+        self._image = image
+        super().__init__(lab, host, lab.address(host), disk="/var/local/disk")
+        for number, (name, side) in enumerate(_SIDES.items()):
+            address = f"ip address add {lab.address(host, side)}/24 dev {name}"
+            self.run(f"ip link set eth{number} name {name} up && {address}", timeout_s=_BOOT_LIMIT_S)
+
+    @staticmethod
+    def files(lab: Lab, host: str) -> Path:
+        return lab.path(host, "/var/local/layer/upper")
+
+    def _prepare(self, lab: Lab, host: str) -> tuple[str, list[str]]:
+        lab.shell(host, f"test -e {self._disk} || mkfs.ext4 -q -d /var/local/layer {self._disk} 512M")
+        devices = [
+            "-m",
+            "1024",
+            *_share("host", self._image),
+            *_share("modules", _KERNEL / "image/lib/modules"),
+        ]
+        devices += _share("log", "/var/log/ctdb", is_read_only=False)
+        for name, side in _SIDES.items():
+            devices += _card(lab, host, name, lab.address(host, side))
+        return f"rdinit=/node_init net.ifnames=0 systemd.hostname={host} systemd.show_status=no", devices
+
+
+def _share(tag: str, path: str | Path, *, is_read_only: bool = True) -> list[str]:
+    options = f"security_model=none,multidevs=remap,readonly={'on' if is_read_only else 'off'}"
+    return ["-virtfs", f"local,path={path},mount_tag={tag},{options}"]
+
+
+def _card(lab: Lab, host: str, interface: str, address: str) -> list[str]:
+    lab.shell(host, _BRIDGE.format(interface))
+    return [
+        *("-netdev", f"tap,id={interface},ifname=tap-{interface},script=no,downscript=no"),
+        *("-device", f"virtio-net-pci,netdev={interface},mac=52:54:{socket.inet_aton(address).hex(':')}"),
+    ]
 
 
 def _quoted(text: str) -> str:

@@ -8,7 +8,7 @@ mkdir -p "$1"
 cd "$1"
 exec 9>lock
 flock 9
-if [ -s initrd ] && [ initrd -nt "$here/guest_init" ] && [ initrd -nt "$here/guest_kernel.sh" ]; then exit 0; fi
+if [ -s initrd ] && [ -z "$(find "$here"/guest_* -newer initrd)" ]; then exit 0; fi
 
 if ! [ -d image ]; then
     package=$(apt-cache depends linux-image-amd64 | sed -n 's/.*Depends: \(linux-image-[0-9][^ ]*\).*/\1/p' | head -n 1)
@@ -31,18 +31,21 @@ version=$(ls image/lib/modules)
 rm -rf root
 mkdir -p root/{bin,proc,sys,dev,modules}
 cp "$(command -v busybox)" root/bin/busybox
-cp "$here/guest_init" root/init
-chmod +x root/init
-wanted="virtio_pci virtio_net virtio_rng virtio_blk softdog ocfs2 ocfs2_stack_o2cb ocfs2_dlmfs 9p 9pnet_virtio overlay
-    cifs cmac hmac md5 md4 sha256_generic sha512_generic aes_generic ghash-generic ccm gcm ctr ecb des_generic nls_utf8 nfsv3 nfsv4"
-for module in $wanted; do
-    modprobe -d image -S "$version" --show-depends "$module" 2>/dev/null || true
-done | awk '$1 == "insmod" && !seen[$2]++ { print $2 }' | while read -r file; do
-    name=$(basename "$file" .xz)
-    if [ "$name" = "$(basename "$file")" ]; then cp "$file" root/modules/; else xz -dc "$file" >"root/modules/$name"; fi
-    echo "/modules/$name"
-done >list
-mv list root/modules/list
+for name in init node_init agent; do install "$here/guest_$name" "root/$name"; done
+
+# add_modules NAME...: copies them and what they need, and prints the files in the order for loading.
+add_modules() {
+    for module in virtio_pci virtio_net virtio_rng virtio_blk 9p 9pnet_virtio overlay "$@"; do
+        modprobe -d image -S "$version" --show-depends "$module" 2>/dev/null || true
+    done | awk '$1 == "insmod" && !seen[$2]++ { print $2 }' | while read -r file; do
+        name=$(basename "$file" .xz)
+        if [ "$name" = "$(basename "$file")" ]; then cp "$file" root/modules/; else xz -dc "$file" >"root/modules/$name"; fi
+        echo "/modules/$name"
+    done
+}
+add_modules softdog ocfs2 ocfs2_stack_o2cb ocfs2_dlmfs nfsv3 nfsv4 cifs cmac hmac md5 md4 sha256_generic sha512_generic \
+    aes_generic ghash-generic ccm gcm ctr ecb des_generic nls_utf8 >root/modules/list
+add_modules crc32c_generic ext4 >root/modules/node-list
 (cd root && find . | cpio -o -H newc --quiet | gzip -1) >initrd.new
 cp image/boot/vmlinuz-* vmlinuz
 mv initrd.new initrd

@@ -7,20 +7,22 @@ power loss hits both the holder's server and the lock node, and the rival is alw
 
 from __future__ import annotations
 
+import shutil
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.lab import DAEMON_LOG
 from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import images
-from ctdbpy.lab.stack.storage import FILE_SYSTEMS
+from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs
 from tests.cluster import lock_user
-from tests.cluster.guest import Guest
+from tests.cluster.guest import Guest, NodeGuest
 
 HOLDER_ADDRESS, RIVAL_ADDRESS = "10.78.0.200", "10.78.0.202"
 ADDRESSES = {"n0": HOLDER_ADDRESS, "n1": HOLDER_ADDRESS, "n2": RIVAL_ADDRESS}
-TIMEOUT_S = 300
+TIMEOUT_S = 900
 PACKAGES = ("nfs-common", "rpcbind", "conntrack", "dbus")
 SCRIPTS = ("60.nfs", "61.nlm-forward")
 
@@ -42,6 +44,25 @@ EXPORT {{
     FSAL {{ {fsal} }}
 }}
 """
+_KERNEL_FILES = {
+    "exports": "/cluster *(rw,fsid=77,no_root_squash,no_subtree_check)\n",
+    "nfs.conf": "[statd]\nport = 595\nha-callout = /etc/ctdb/statd-callout\n[mountd]\nport = 597\n"
+    "[nfsd]\nvers4 = n\n",
+    "resolv.conf": "",
+    "ctdb/ctdb.conf": f"[logging]\nlocation = file:{DAEMON_LOG}\nlog level = NOTICE\n"
+    f"[cluster]\nstorage driver = {CephFs.driver}\nfence timeout = 120\n",
+    # A guest without hardware support is some twenty times slower than its host.
+    "ctdb/ctdb.tunables": "HeartbeatInterval=500\nHeartbeatLimit=20\nStallLimit=30000\n"
+    "MonitorInterval=600\nEventScriptTimeout=300\nTakeoverTimeout=300\n",
+}
+_KERNEL_START = """
+test ! -e /sys/module/lockd
+rm -f /etc/ctdb/events/legacy/[09][0-5].*
+systemctl mask --no-reload rpc-statd-notify
+mkdir -p /cluster /run/rpcbind
+mount -t ceph -o name=admin,ms_mode=crc :/ /cluster
+systemctl start --no-block ctdbpyd
+"""
 
 
 def in_parallel(action, *items):
@@ -49,7 +70,38 @@ def in_parallel(action, *items):
         return list(pool.map(action, *items))
 
 
-class GaneshaNas:
+class Nas:
+    """Three nodes that export /cluster. A subclass has `boot(host)`, and `shell(host, script)`."""
+
+    def lock_node(self):
+        return "n" + self.shell("n2", "ctdb pfetch ctdb_nfs.tdb lock-node").split()[0]
+
+    def wait_for(self, host, script):
+        wait_until(
+            f"'{script}' succeeds on {host}",
+            lambda: self.shell(host, f"if ({script}) >/dev/null 2>&1; then echo yes; fi"),
+            timeout_s=TIMEOUT_S,
+            pause_s=2,
+        )
+
+    def wait_healthy(self):
+        self.wait_for("n2", "ctdb nodestatus all")
+
+    def gather(self):
+        """Bring the holder's address and the role of the lock node to one node."""
+        self.wait_healthy()
+        if HOLDER_ADDRESS in self.shell(self.lock_node(), "ip address"):
+            return
+        for host in ("n1", "n2"):
+            self.shell(host, "ctdb disable")
+        wait_until("n0 is the lock node", lambda: self.lock_node() == "n0", timeout_s=TIMEOUT_S, pause_s=2)
+        for host in ("n1", "n2"):
+            self.shell(host, "ctdb enable")
+        for host in ("n0", "n2"):
+            self.wait_for(host, f"ip address | grep -F {ADDRESSES[host]}/")
+
+
+class GaneshaNas(Nas):
     """NFS-Ganesha with the file system's own FSAL. The nodes have the file system mounted, too."""
 
     def __init__(self, lab, release, fs, tunables):
@@ -70,32 +122,67 @@ class GaneshaNas:
             (etc / "ctdb/script.options").write_text("CTDB_NFS_SERVER=ganesha\n")
             enable_scripts(etc, SCRIPTS)
         in_parallel(self._start, lab.nodes)
-        self._gather()
+        self.gather()
 
     def boot(self, host):
         self.lab.power_on(host)
         self.storage.mount(host)
         self._start(host)
-        self.cluster.wait_healthy()
+        self.wait_healthy()
         self.storage.wait_healthy()
-
-    def lock_node(self):
-        return "n" + self.shell("n2", "ctdb pfetch ctdb_nfs.tdb lock-node").split()[0]
-
-    def _gather(self):
-        """Make n0 the lock node, and give it the holder's address."""
-        self.cluster.wait_healthy()
-        for host in ("n1", "n2"):
-            self.shell(host, "ctdb disable")
-        wait_until("n0 is the lock node", lambda: self.lock_node() == "n0", timeout_s=TIMEOUT_S, pause_s=2)
-        for host in ("n1", "n2"):
-            self.shell(host, "ctdb enable")
-        for host in ("n0", "n2"):
-            self.lab.wait_for(host, f"ip address | grep -F {ADDRESSES[host]}/")
 
     def _start(self, host):
         self.shell(host, "mkdir -p /run/dbus /run/rpcbind; dbus-daemon --system --fork")
         self.cluster.start(host)
+
+
+class KernelNas(Nas):
+    """The kernel's NFS server on the kernel's CephFS client. Each node is a guest with systemd."""
+
+    def __init__(self, lab, image):
+        self.lab, self._image, self._guests = lab, image, {}
+        CephFs(lab).create()
+        for host, address in ADDRESSES.items():
+            etc = NodeGuest.files(lab, host) / "etc"
+            shutil.copytree(lab.path(host, "/etc/ceph"), etc / "ceph")
+            enable_scripts(etc, SCRIPTS)
+            own = {
+                "ctdb/nodes": "".join(f"{lab.address(each, 'private')}\n" for each in lab.nodes),
+                "ctdb/public_addresses": f"{address}/24 pub0\n",
+                "hosts": lab.path(host, "/etc/hosts").read_text(),
+            }
+            for name, text in (_KERNEL_FILES | own).items():
+                (etc / name).write_text(text)
+        # The first healthy node becomes the lock node. Moving that role away from n2 would take minutes.
+        in_parallel(self._start, ("n0", "n1"))
+        self.wait_for("n0", f"grep 'flags UNHEALTHY -> OK' {DAEMON_LOG}")
+        self._start("n2")
+        self.gather()
+
+    def shell(self, host, script):
+        return self._guests[host].run(
+            f"set -e; export CTDB_TIMEOUT={TIMEOUT_S}\n{script}", timeout_s=TIMEOUT_S
+        )
+
+    def boot(self, host):
+        self._guests[host].close()
+        self.lab.power_on(host)
+        self._start(host)
+        self.wait_healthy()
+
+    def wait_healthy(self):
+        """Read the logs first: in a guest, each run of `ctdb` takes seconds of CPU time."""
+        for host in self.lab.nodes:
+            self.wait_for(host, f"grep -E 'own flags| starts, pid' {DAEMON_LOG} | tail -n 1 | grep '> OK'")
+        super().wait_healthy()
+
+    def close(self):
+        for guest in self._guests.values():
+            guest.close()
+
+    def _start(self, host):
+        self._guests[host] = NodeGuest(self.lab, host, self._image)
+        self.shell(host, _KERNEL_START)
 
 
 def enable_scripts(etc, names):
@@ -110,6 +197,14 @@ def ganesha_nas(release, fs, tunables=None):
     image = images.prepare(GANESHAS[release], "ctdbpy", [*kind.packages, *PACKAGES, _FSALS[fs][0]])
     with Lab(nodes=3, clients=2, servers=kind.servers, image=str(image), cluster=kind.cluster) as lab:
         yield GaneshaNas(lab, release, fs, tunables)
+
+
+@contextmanager
+def kernel_nas():
+    packages = [*PACKAGES, "systemd", "kmod", "nfs-kernel-server", "ceph-common"]
+    image = images.prepare(images.default_samba(), "ctdbpy", packages)
+    with Lab(nodes=3, clients=2, servers=CephFs.servers) as lab, closing(KernelNas(lab, image)) as nas:
+        yield nas
 
 
 class StolenLock(AssertionError):

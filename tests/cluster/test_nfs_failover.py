@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.nfs_failover import HOLDER_ADDRESS, Clients, StolenLock, ganesha_nas
+from tests.cluster.nfs_failover import HOLDER_ADDRESS, Clients, StolenLock, ganesha_nas, kernel_nas
 from tests.cluster.test_qualify_real import look
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
@@ -53,3 +53,8 @@ def test_on_glusterfs_an_nfsv4_lock_counts_on_other_nodes(release):
     with ganesha_nas(release, "gluster", TUNABLES) as nas, closing(Clients(nas, ["4.2"])) as clients:
         assert "FSAL GLUSTER" in nas.cluster.log("n0").read_text()
         clients.check()
+
+
+def test_no_lock_is_lost_or_stolen_with_the_kernels_server():
+    with kernel_nas() as nas, closing(Clients(nas, ("3",))) as clients:
+        lose_power(nas, clients, ROUNDS)
