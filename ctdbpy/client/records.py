@@ -14,7 +14,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import Database, open_file
 from ctdbpy.errors import ClientError
 from ctdbpy.store.tdb import Tdb
-from ctdbpy.wire.constants import BROADCAST_ACTIVE, CallFlag, CallId, RecordFlag
+from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.databases import KeyData, PushRecord
 from ctdbpy.wire.nodes import VnnMap
@@ -91,14 +91,18 @@ def _is_usable(header: RecordHeader, pnn: int, *, readonly: bool) -> bool:
 
 
 def push_record(connection: Connection, database: Database, key: bytes, value: bytes) -> None:
-    """Store a record on this node, and send copies of it to all active nodes."""
-    vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
-    with (
-        open_file(connection, database) as tdb,
-        locked(connection, tdb, database, key) as record,
-    ):
-        flags = record.header.flags | RecordFlag.MIGRATED_WITH_DATA
-        record.header = RecordHeader(record.header.rsn + 1, record.header.dmaster, 0, flags)
+    """Store a record on this node, and wait until all active nodes of the main site have a copy."""
+    with open_file(connection, database) as tdb:
+        store_and_push(connection, tdb, database, key, value)
+
+
+def store_and_push(connection: Connection, tdb: Tdb, database: Database, key: bytes, value: bytes) -> None:
+    """As `push_record`, with the database's file open already."""
+    with locked(connection, tdb, database, key) as record:
+        # The copies keep the old rsn, because the dmaster has to have the highest.
+        header = record.header
+        flags = header.flags | RecordFlag.MIGRATED_WITH_DATA
+        record.header = RecordHeader(header.rsn + 1, header.dmaster, 0, flags)
         record.store(value)
-        pushed = PushRecord(vnnmap.generation, database.db_id, record.header, key, value)
-        connection.tell(Control.PUSH_RECORD, pushed, destnode=BROADCAST_ACTIVE)
+    vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
+    connection.ask(Control.PUSH_RECORD, PushRecord(vnnmap.generation, database.db_id, header, key, value))

@@ -113,7 +113,7 @@ class Components:
         self.stale_copies = StaleCopies(state)
         self.freezes = Freezes(state, self.runner, self.jobs, self.holders, self.histories)
         self.attaches = Attaches(state, self.serving)
-        self.pushes = Pushes(state, self.runner, self.jobs)
+        self.pushes = Pushes(state)
         self.remote_commits = RemoteCommits(
             state,
             self.runner,
@@ -295,6 +295,7 @@ class Components:
         if self._has_sites:
             # The leader may just have ended the leases of a remote node.
             self.serve_lease.settle()
+        self.pushes.settle()
         self.serving.settle()
         self.commits.settle()
         self.health.settle()

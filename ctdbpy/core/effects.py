@@ -149,6 +149,7 @@ class JobKind(Enum):
 
     kind        data of the job               data of the answers
     UPDATE      rec_buffer                    - (status EEXIST if a record's rsn is too old)
+    HANDLES_UPDATE                            as UPDATE, but with a journal, and empty records are deleted
     TRAVERSE    u32 reqid, u32 dmaster, u8    parts: back-to-back rec_data with this reqid. Records of this
                 with_empty                    dmaster (0xFFFFFFFF: of all); empty ones only if asked for
     FREEZE      -                             `EMPTY_COPY` or nothing
@@ -163,7 +164,6 @@ class JobKind(Enum):
     MERGE       rec_buffer of node `pnn`      last: u32 records      add that node's records to the merge
     SPREAD      u32 size limit                parts: rec_buffers of the result for the other nodes; last: u32
                                               number of records, which are stored here as well
-    SYNC        -                             -      flush everything stored so far to disk
     FETCH       key                           last: the stored record with its header, empty if there is none
     DIGEST      -, or a rec_buffer            last: `Content` of the copy as its transaction has changed it,
                                               or of that buffer
@@ -176,6 +176,7 @@ class JobKind(Enum):
     """
 
     UPDATE = "update"
+    HANDLES_UPDATE = "handles update"
     TRAVERSE = "traverse"
     FREEZE = "freeze"
     THAW = "thaw"
@@ -188,7 +189,6 @@ class JobKind(Enum):
     GATHER = "gather"
     MERGE = "merge"
     SPREAD = "spread"
-    SYNC = "sync"
     FETCH = "fetch"
     DIGEST = "digest"
     KEEP = "keep"

@@ -91,12 +91,8 @@ class Records(Protocol):
     def fetch(self, db_id: int, key: bytes) -> bytes | None:
         """The stored record with its header, or None. Raises Busy if its chain is locked."""
 
-    def store_copy(self, db_id: int, key: bytes, header: bytes, value: bytes) -> bool:
-        """Store a copy of a record that its owner has sent.
-
-        Returns True also if nothing had to be done: this node owns the record, or has a copy as new. Returns
-        False, and does nothing, if the chain is locked or the database does not serve. Raises StoreError.
-        """
+    def set_push_targets(self, pnns: tuple[int, ...], older: tuple[int, ...]) -> None:
+        """Set the other nodes that a push waits for. `older`: those that do not know PUSH_RECORD_STORE."""
 
     def tdb_seqnum(self, db_id: int) -> int:
         """The number of changes to the file, as counted by libtdb."""
@@ -166,6 +162,15 @@ class Records(Protocol):
 
     def has_srvid(self, client_id: int, srvid: int) -> bool:
         """True if this client has registered the srvid."""
+
+    def defer_calls(self, client_id: int) -> None:
+        """Queue the client's new calls for records, until `resume_calls`."""
+
+    def resume_calls(self, client_id: int) -> None:
+        """Execute the deferred calls of a client, which may be gone."""
+
+    def awaits_call(self, client_id: int) -> bool:
+        """True if the client waits for a call that is not deferred."""
 
     def register_tunnel(self, client_id: int, tunnel_id: int) -> bool:
         """Deliver packets of this tunnel to the client. Returns False if another client has the tunnel."""

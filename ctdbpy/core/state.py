@@ -167,6 +167,8 @@ class Client:
     #: The databases whose transaction lock this client held when the node last checked.
     transactions: set[int] = field(default_factory=set)
     is_killed: bool = False
+    #: The number of its controls that the core has taken, and not answered yet.
+    unanswered: int = 0
 
 
 class Freeze(Enum):
@@ -240,6 +242,8 @@ class State:
         self.started_s = 0.0
         self.runstate = RunState.INIT
         self.recmode = RecoveryMode.ACTIVE
+        #: When this node last began to store a change of a persistent handle.
+        self.handles_changed_s = float("-inf")
         self.generation = INVALID_GENERATION
         self.lmasters = tuple(node.pnn for node in config.nodes if not node.deleted)
         self.set_leadership(Leadership())
@@ -467,6 +471,17 @@ class State:
         if self.sites.shut_out[1]:
             self.records.shut_out(tuple(self.shut_out_now()))
         self.records.set_map(generation, lmasters)
+
+    def storing_nodes(self) -> list[int]:
+        """The nodes that commits and pushes wait for: the lmasters, and members without that role."""
+        # Ask all nodes of the map, even if they seem to be gone: this node's view of flags may be out of
+        # date.
+        nodes = list(self.lmasters) or [self.pnn]
+        for pnn in sorted(self.membership.participants.difference(nodes)):
+            profile = self.profiles.get(pnn)
+            if profile is not None and profile.get("lmaster") == "no" and self.nodes[pnn].is_active:
+                nodes.append(pnn)
+        return nodes
 
     def shut_out(self, pnns: frozenset[int]) -> None:
         """The present generation goes on without these remote nodes, which have been members of it."""

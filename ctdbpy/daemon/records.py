@@ -4,11 +4,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
 from ctdbpy.core.ports import Busy
+from ctdbpy.errors import StoreError
+from ctdbpy.store import journal
 from ctdbpy.store.databases import DatabaseKind, file_name, open_database
 from ctdbpy.store.engine import Engine
 from ctdbpy.store.tdb import CLEAR_IF_FIRST, NOLOCK, NOSYNC, Tdb
@@ -119,6 +122,15 @@ class LocalRecords(Engine):
         super().detach(db_id)
         self._names.pop(db_id, None)
         self._flags.pop(db_id, None)
+
+    def end_journals(self) -> None:
+        """Leave plain TDB files behind, for ctdbd and older releases. The next start replays what stays."""
+        for db_id, flags in self._flags.items():
+            tdb = self.tdb(db_id)
+            with suppress(StoreError):
+                if flags & DbFlag.PERSISTENT and tdb.lockall_nonblock():
+                    journal.checkpoint(tdb)
+                    tdb.unlockall()
 
     def path(self, db_id: int) -> str:
         """Path of the database's file."""

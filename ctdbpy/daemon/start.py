@@ -480,6 +480,7 @@ class _Start:
         tasks.cancel_all()
         for error in await children.end_all(grace_s=0.5):
             log.warning("%s", error)
+        records.end_journals()
         datagrams.close()
         health.close()
         return done.pop().result()

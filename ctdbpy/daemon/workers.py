@@ -35,6 +35,7 @@ from ctdbpy.store.jobs import (
     Database,
     Digest,
     Gather,
+    HandlesUpdate,
     Keep,
     Kind,
     Merge,
@@ -76,7 +77,6 @@ _PLAIN: Final = {
     JobKind.CHECK: Kind.CHECK,
     JobKind.FREE_AREAS: Kind.FREE_AREAS,
     JobKind.REPACK: Kind.REPACK,
-    JobKind.SYNC: Kind.SYNC,
 }
 
 
@@ -145,7 +145,7 @@ class Workers:
             return
         if job.kind is JobKind.FETCH:
             self._fetch(job, asyncio.get_running_loop().time() + FETCH_LIMIT_S)
-        elif job.session or job.kind in (JobKind.UPDATE, JobKind.SYNC):
+        elif job.session or job.kind in (JobKind.UPDATE, JobKind.HANDLES_UPDATE):
             try:
                 self._give(self._session(job) if job.session else self._writer(job.db_id), job)
             except (HostError, StoreError) as error:
@@ -320,6 +320,8 @@ class Workers:
         match job.kind:
             case JobKind.UPDATE:
                 return Update(job.data, self._pnn, self._records.lmasters)
+            case JobKind.HANDLES_UPDATE:
+                return HandlesUpdate(job.data, self._pnn, self._records.lmasters)
             case JobKind.PUSH:
                 return Push(job.data, self._pnn, self._records.lmasters)
             case JobKind.TRAVERSE:

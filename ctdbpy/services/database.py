@@ -63,6 +63,8 @@ def check_files(event: Event) -> None:
     paths = configured.paths(event)
     deadline_s = time.monotonic() + CHECK_LIMIT_S
     for path in _files(paths.persistent):
+        if path.with_name(f".{path.name}.journal").exists():
+            continue  # The daemon rebuilds it (`store.journal`).
         reason = _why_not_sound(event, path, deadline_s, is_persistent=True)
         if reason.startswith(_CRASHED):
             _leave_empty(path)

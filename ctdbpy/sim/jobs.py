@@ -16,6 +16,7 @@ from ctdbpy.store.jobs import (
     Database,
     Digest,
     Gather,
+    HandlesUpdate,
     Keep,
     Kind,
     Merge,
@@ -40,7 +41,7 @@ JOB_S: Final = (0.0001, 0.003)
 SLOW_JOB_S: Final = (0.01, 0.05)
 _WRITES: Final = (
     JobKind.UPDATE,
-    JobKind.SYNC,
+    JobKind.HANDLES_UPDATE,
     JobKind.BEGIN,
     JobKind.PUSH,
     JobKind.SPREAD,
@@ -246,7 +247,7 @@ class MemoryWorkers:
                 if record is not None and len(record) == 24:
                     self._records.schedule_deletion(job.db_id, record, key)
             end = end[:4]
-        if job.kind in (JobKind.UPDATE, JobKind.COMMIT):
+        if job.kind in (JobKind.UPDATE, JobKind.HANDLES_UPDATE, JobKind.COMMIT):
             self._records.sync(job.db_id)
         yield end
 
@@ -265,6 +266,8 @@ class MemoryWorkers:
         match job.kind:
             case JobKind.UPDATE:
                 return Update(job.data, pnn, lmasters)
+            case JobKind.HANDLES_UPDATE:
+                return HandlesUpdate(job.data, pnn, lmasters)
             case JobKind.PUSH:
                 return Push(job.data, pnn, lmasters)
             case JobKind.TRAVERSE:

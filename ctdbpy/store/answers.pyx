@@ -14,10 +14,10 @@ from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
 from libcpp.string cimport string
 
-from ctdbpy.store.engine_types cimport CONN_CLIENT, Conn, Db, Header, load32, load64, store32
+from ctdbpy.store.engine_types cimport CONN_CLIENT, Conn, Db, Header, load32, load64, store32, store64
 from ctdbpy.store.fields cimport (
-    AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_DESTNODE, AT_REPLY_DATA, AT_REPLY_DATALEN,
-    AT_REPLY_ERRORLEN, AT_REPLY_STATUS, AT_REQID,
+    AT_CONTROL_CLIENT_ID, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_CONTROL_PAD, AT_CONTROL_SRVID,
+    AT_DESTNODE, AT_REPLY_DATA, AT_REPLY_DATALEN, AT_REPLY_ERRORLEN, AT_REPLY_STATUS, AT_REQID,
 )
 from ctdbpy.store.ownership cimport Ownership
 from ctdbpy.store.records cimport DB_EVERYWHERE, DELETIONS_MAX
@@ -27,6 +27,7 @@ cdef enum:
     CONTROL_DATA = 60
     REPLY_CONTROL_DATA = 44
     CONTROL_NOREPLY = 1
+    GETVNNMAP = 5
     SCHEDULE_FOR_DELETION = 128
     CHECK_PID_SRVID = 151
     # Where the key begins: after db_id, padding, the record's header and the length of the key.
@@ -54,6 +55,15 @@ cdef class Answers(Ownership):
             return
         Ownership.node_control(self, pnn, p, n)
 
+    cdef void fill_control(self, char *p, uint32_t opcode, uint64_t srvid, uint32_t client_id, uint32_t flags,
+                           uint32_t datalen) noexcept nogil:
+        store32(p + AT_CONTROL_OPCODE, opcode)
+        store32(p + AT_CONTROL_PAD, 0)
+        store64(p + AT_CONTROL_SRVID, srvid)
+        store32(p + AT_CONTROL_CLIENT_ID, client_id)
+        store32(p + AT_CONTROL_FLAGS, flags)
+        store32(p + AT_CONTROL_DATALEN, datalen)
+
     cdef char *reply_to(self, Conn *conn, uint32_t reqid, uint32_t status, size_t datalen,
                         size_t errorlen) noexcept nogil:
         """Begin the answer to a control.
@@ -78,6 +88,12 @@ cdef class Answers(Ownership):
         opcode, length = load32(p + AT_CONTROL_OPCODE), load32(p + AT_CONTROL_DATALEN)
         if length > n - CONTROL_DATA:
             return False
+        if opcode == GETVNNMAP:
+            # smbd asks before each push. The leader's question has to stay behind its SETVNNMAP.
+            if asker.kind != CONN_CLIENT or length or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY:
+                return False
+            self.answer_vnnmap(asker, load32(p + AT_REQID))
+            return True
         if opcode == SCHEDULE_FOR_DELETION:
             if not self.schedule_here(p + CONTROL_DATA, length):
                 return False
@@ -90,6 +106,16 @@ cdef class Answers(Ownership):
         if not load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY:
             self.reply_to(asker, load32(p + AT_REQID), 0, 0, 0)
         return True
+
+    cdef void answer_vnnmap(self, Conn *asker, uint32_t reqid) noexcept nogil:
+        cdef size_t i, count = self.lmasters.size()
+        cdef char *q = self.reply_to(asker, reqid, 0, 8 + 4 * count, 0)
+        if q == NULL:
+            return
+        store32(q, self.generation)
+        store32(q + 4, <uint32_t>count)
+        for i in range(count):
+            store32(q + 8 + 4 * i, self.lmasters[i])
 
     cdef cbool schedule_here(self, const char *data, uint32_t n) noexcept nogil:
         cdef Db *db

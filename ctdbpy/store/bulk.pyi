@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, final
 
 from ctdbpy.errors import StoreError
@@ -41,4 +41,6 @@ def update_records(
     is_volatile: bool = False,
     pnn: int = 0xFFFFFFFF,
     lmasters: tuple[int, ...] = (),
+    prunes: bool = False,
+    prepare: Callable[[], None] | None = None,
 ) -> int: ...

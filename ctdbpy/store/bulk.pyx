@@ -488,26 +488,32 @@ def update_records(
     bint is_volatile=False,
     uint32_t pnn=0xFFFFFFFF,
     tuple lmasters=(),
+    bint prunes=False,
+    prepare=None,
 ):
     """Store a rec_buffer as UPDATE_RECORD does. Returns the number of records stored.
 
     A persistent or replicated database stores all records or none, in one transaction. A volatile
     database replaces only older records that exist, each under its chain lock; if one is refused, those
-    before it stay stored.
+    before it stay stored. prunes: empty records of a transaction are deleted instead of stored.
+    prepare: called just before the transaction on a file commits.
 
     Raises RecordRefused if a stored record has the same or a higher rsn and other data. Raises
     ProtocolError, StoreError.
     """
     cdef uint32_t records = _check_buffer(buffer, db_id)
     if is_volatile:
-        return _update(tdb, buffer, records, True, pnn, lmasters)
+        return _update(tdb, buffer, records, True, pnn, lmasters, False)
     if not tdb.is_in_memory:
         with tdb.transaction():
-            return _update(tdb, buffer, records, False, pnn, lmasters)
+            stored = _update(tdb, buffer, records, False, pnn, lmasters, prunes)
+            if prepare is not None:
+                prepare()
+        return stored
     # A TDB in memory has no transactions: after an error, put back the old records.
     before = {key: tdb.fetch(key) for key in _keys(buffer, records)}
     try:
-        return _update(tdb, buffer, records, False, pnn, lmasters)
+        return _update(tdb, buffer, records, False, pnn, lmasters, prunes)
     except StoreError:
         for key, value in before.items():
             if value is None:
@@ -535,7 +541,8 @@ cdef list _keys(bytes buffer, uint32_t records):
     return found
 
 
-cdef int _update(Tdb tdb, bytes buffer, uint32_t records, bint is_volatile, uint32_t pnn, tuple lmasters) except -1:
+cdef int _update(Tdb tdb, bytes buffer, uint32_t records, bint is_volatile, uint32_t pnn, tuple lmasters,
+                 bint prunes) except -1:
     cdef tdb_context *ctx = tdb.handle()
     cdef const unsigned char *at = <const unsigned char *>PyBytes_AS_STRING(buffer) + REC_BUFFER_SIZE
     cdef uint32_t *map = _copy_lmasters(lmasters)
@@ -572,6 +579,8 @@ cdef int _update(Tdb tdb, bytes buffer, uint32_t records, bint is_volatile, uint
                         # does not set the owner's record back. Elsewhere records have no owner, and all
                         # nodes store the new header.
                         refused = not stored.same
+                    elif prunes and stored.size == 0:
+                        failed = stored.found and tdb_delete(ctx, key) != 0
                     elif _store(ctx, key, record, is_volatile, 0, pnn, map, map_size) == FAILED:
                         failed = True
                     else:

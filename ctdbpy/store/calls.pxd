@@ -18,6 +18,7 @@ cdef enum:
     CALL_DATA = 56
     REPLY_CALL_DATA = 40
     HEADER_BYTES = 24
+    CALL_IMMEDIATE_MIGRATION = 1
     CALL_VACUUM = 2
     CALL_WANT_READONLY = 4
 
@@ -37,6 +38,7 @@ cdef class Calls(Waiting):
                         size_t n) noexcept nogil
     cdef void send_call(self, Db *db, uint32_t dmaster, uint32_t client_id, const char *p, size_t n,
                         const char *key, uint32_t keylen) noexcept nogil
+    cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen) noexcept nogil
     cdef uint32_t whom_to_ask(self, Db *db, Pending *pending, uint32_t dmaster) noexcept nogil
     cdef uint8_t *doubt(self, Pending *pending) noexcept nogil
     cdef void learn(self, Pending *pending, uint32_t former) noexcept nogil
@@ -56,3 +58,4 @@ cdef class Calls(Waiting):
     cdef void purge(self, deque[Queued] *queue, uint32_t client_id) noexcept nogil
     cdef void restart_calls(self) noexcept nogil
     cdef void drop_calls(self, Db *db) noexcept nogil
+    cdef void fail_waiting(self, uint32_t client_id, const char *p) noexcept nogil

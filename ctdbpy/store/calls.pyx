@@ -16,12 +16,14 @@ from libc.stdint cimport int32_t, uint8_t, uint32_t
 from libc.string cimport memcpy
 from libcpp cimport bool as cbool
 from libcpp.deque cimport deque
+from libcpp.string cimport string
 
 from ctdbpy.store.engine_types cimport (
     CONN_CLIENT, Conn, Db, Header, Pending, Queued, hash64, load32, store32,
 )
 from ctdbpy.store.fields cimport (
-    AT_BODY, AT_CALL_FLAGS, AT_CALL_HOPCOUNT, AT_CALL_ID, AT_REPLY_DATALEN, AT_REPLY_STATUS, AT_REQID,
+    AT_BODY, AT_CALL_DB_ID, AT_CALL_FLAGS, AT_CALL_HOPCOUNT, AT_CALL_ID, AT_CALL_KEYLEN, AT_REPLY_DATALEN,
+    AT_REPLY_STATUS, AT_REQID,
 )
 from ctdbpy.store.waiting cimport DONE, Waiting
 
@@ -101,6 +103,18 @@ cdef class Calls(Waiting):
             store32(q + AT_CALL_ID, CALL_FETCH_WITH_HEADER)
         else:
             store32(q + AT_CALL_FLAGS, flags & ~<uint32_t>CALL_WANT_READONLY)
+
+    cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen) noexcept nogil:
+        """Ask for a record without a client's call."""
+        cdef string call
+        call.resize(CALL_DATA)
+        call.append(key, <size_t>keylen)
+        cdef char *p = <char *>call.data()
+        store32(p + AT_CALL_FLAGS, CALL_IMMEDIATE_MIGRATION)
+        store32(p + AT_CALL_DB_ID, db.db_id)
+        store32(p + AT_CALL_ID, CALL_NULL)
+        store32(p + AT_CALL_KEYLEN, keylen)
+        self.send_call(db, dmaster, 0, p, call.size(), key, keylen)
 
     # -- which node to ask -----------------------------------------------------------
 
@@ -368,7 +382,6 @@ cdef class Calls(Waiting):
         """Answer the calls that wait for a database with status -1, because it is being detached."""
         cdef size_t i
         cdef Header header
-        cdef const char *packet
         cdef deque[Queued] waiting
         for i in range(self.pending.size()):
             if self.pending[i].used and self.pending[i].db_id == db.db_id:
@@ -387,9 +400,12 @@ cdef class Calls(Waiting):
             self.move_all(&dereference(db.waits.begin()).second.packets, &waiting)
             self.drop_wait(db, dereference(db.waits.begin()).second)
         while not waiting.empty():
-            packet = waiting.front().bytes.data()
-            if waiting.front().client_id != 0:
-                self.answer(waiting.front().client_id, load32(packet + AT_REQID), load32(packet + AT_CALL_ID), -1,
-                            &header, NULL, 0)
+            self.fail_waiting(waiting.front().client_id, waiting.front().bytes.data())
             self.dequeued(waiting.front().client_id, waiting.front().bytes.size())
             waiting.pop_front()
+
+    cdef void fail_waiting(self, uint32_t client_id, const char *p) noexcept nogil:
+        """Answer a queued packet whose database is detached."""
+        cdef Header header
+        if client_id != 0:
+            self.answer(client_id, load32(p + AT_REQID), load32(p + AT_CALL_ID), -1, &header, NULL, 0)

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import StoreError
+from ctdbpy.store import journal
 from ctdbpy.store.chains import are_empty, chain_starts
 from ctdbpy.store.disks import need_room
 from ctdbpy.store.tdb import (
@@ -145,6 +146,10 @@ def _is_empty(tdb: Tdb) -> bool:
 
 
 def _open_persistent(path: Path, name: str, flags: int, hash_size: int, max_dead: int, now: datetime) -> Tdb:
+    try:
+        journal.replay(os.fspath(path))
+    except journal.DamagedJournal as error:
+        raise _put_aside(path, name, str(error), now) from error
     if path.exists():
         # First without O_CREAT. With it, libtdb turns a file that it does not recognise
         # into an empty database.

@@ -50,3 +50,12 @@ def need_room(path: str, size: int) -> None:
     if free < size - has:
         sizes = f"{free / _MIB:.1f} MiB free, {(size - has) / _MIB:.1f} MiB needed"
         raise StoreError(f"cannot make {path!r}: {NO_SPACE} {folder} ({sizes})")
+
+
+def sync_path(path: str | os.PathLike[str]) -> None:
+    """Write a file or directory to its disk. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # The record engine: the methods that its pump calls.
 
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint32_t
+from libcpp.deque cimport deque
+from libcpp.unordered_map cimport unordered_map
 
-from ctdbpy.store.engine_types cimport Conn
+from ctdbpy.store.engine_types cimport Conn, Queued
 from ctdbpy.store.port cimport RecordsPort
 
 cdef class Engine(RecordsPort):
+    cdef unordered_map[uint32_t, deque[Queued]] deferred    # by client: see `defer_calls`
+
     cdef void advance(self) noexcept nogil
-    cdef void fill_control(self, char *p, uint32_t opcode, uint64_t srvid, uint32_t client_id, uint32_t flags,
-                           uint32_t datalen) noexcept nogil
     cdef void send_traverse_record(self, uint32_t pnn, uint32_t traverse_id, const char *record,
                                    uint32_t n) noexcept nogil
     cdef Conn *link(self, uint32_t link_id)

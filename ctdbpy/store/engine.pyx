@@ -16,6 +16,7 @@ above it in this list:
     ownership    Ownership    migration of records: handle, client_call, node_call, give_away, become_dmaster
     answers      Answers      controls answered without Python: answer_control, reply_to
     relays       Relays       controls passed on to other nodes without Python: relay, relayed
+    pushes       Pushes       copies of a record on all nodes: push, store_copy, push_deletion
     file_locks   FileLocks    fewer round trips between sites for smbd's locks: fetch_ahead, prepare_wakeup
     sites        Sites        what the core calls about remote nodes: set_far, shut_out, reclaim
     port         RecordsPort  what the core calls: set_map, attach_tdb, set_frozen, vacuuming, counters
@@ -35,16 +36,16 @@ import struct
 from cython.operator cimport dereference
 from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memcpy, memset
+from libcpp cimport bool as cbool
+from libcpp.deque cimport deque
 
 from ctdbpy.store.engine_types cimport (
-    CONN_CLIENT, CONN_LINK_IN, CONN_LINK_OUT, Conn, Db, KeyWait, Traverse, Upcall, load32, store32, store64,
+    CONN_CLIENT, CONN_LINK_IN, CONN_LINK_OUT, Conn, Db, KeyWait, Queued, Traverse, Upcall, load32, store32,
 )
-from ctdbpy.store.fields cimport (
-    AT_CONTROL_CLIENT_ID, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_CONTROL_PAD, AT_CONTROL_SRVID,
-    AT_KEEPALIVE_UPTIME, AT_KEEPALIVE_VERSION,
-)
+from ctdbpy.store.fields cimport AT_KEEPALIVE_UPTIME, AT_KEEPALIVE_VERSION
 from ctdbpy.store.libtdb cimport TDB_DATA, tdb_chainlock_mark, tdb_chainlock_unmark
 from ctdbpy.store.port cimport RecordsPort
+from ctdbpy.store.waiting cimport DONE
 
 # Kinds of upcall: the first item of each tuple that `take_upcalls` returns. Two numbers and bytes follow it.
 CLIENT_CONTROL = 1    # client_id, 0, packet
@@ -272,15 +273,6 @@ cdef class Engine(RecordsPort):
             if n < 4:
                 memset(p + CONTROL_DATA + n, 0, 4 - n)
 
-    cdef void fill_control(self, char *p, uint32_t opcode, uint64_t srvid, uint32_t client_id, uint32_t flags,
-                           uint32_t datalen) noexcept nogil:
-        store32(p + AT_CONTROL_OPCODE, opcode)
-        store32(p + AT_CONTROL_PAD, 0)
-        store64(p + AT_CONTROL_SRVID, srvid)
-        store32(p + AT_CONTROL_CLIENT_ID, client_id)
-        store32(p + AT_CONTROL_FLAGS, flags)
-        store32(p + AT_CONTROL_DATALEN, datalen)
-
     def send_message(self, uint32_t destnode, uint64_t srvid, bytes data):
         """Send a message to a node or a broadcast address."""
         self.message(destnode, srvid, self.pnn, <char *>data, <uint32_t>len(data))
@@ -329,6 +321,26 @@ cdef class Engine(RecordsPort):
             if conn.srvids[i] == srvid:
                 return True
         return False
+
+    def defer_calls(self, uint32_t client_id):
+        self.deferred[client_id]
+
+    def resume_calls(self, uint32_t client_id):
+        cdef deque[Queued] calls
+        calls.swap(self.deferred[client_id])
+        self.deferred.erase(client_id)
+        self.replay(&calls)
+
+    def awaits_call(self, uint32_t client_id):
+        cdef Conn *conn = self.client(client_id)
+        cdef size_t deferred = self.deferred[client_id].size() if self.deferred.count(client_id) else 0
+        return conn != NULL and conn.waiting > deferred
+
+    cdef int client_call(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
+        if self.deferred.empty() or not self.deferred.count(client_id):
+            return RecordsPort.client_call(self, client_id, p, n, queued)
+        self.enqueue(&self.deferred[client_id], client_id, p, n)
+        return DONE
 
     def register_tunnel(self, uint32_t client_id, uint64_t tunnel_id):
         cdef Conn *conn = self.client(client_id)

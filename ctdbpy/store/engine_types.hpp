@@ -206,6 +206,21 @@ struct Relay {
     uint64_t due_us = 0;
 };
 
+// A client's PUSH_RECORD that waits for the answers of other nodes.
+struct Push {
+    uint32_t client_id = 0;
+    size_t unanswered = 0;
+    std::string packet;
+};
+
+// A pushed record. It points into its packet.
+struct Pushed {
+    uint32_t opcode = 0, generation = 0, keylen = 0, valuelen = 0;
+    Db *db = nullptr;
+    Header header;
+    const char *key = "", *value = "";
+};
+
 struct Upcall {
     int kind = 0;
     uint32_t a = 0;

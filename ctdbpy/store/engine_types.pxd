@@ -125,6 +125,18 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
         uint32_t pnn, client_id, reqid
         uint64_t due_us
 
+    cppclass Push:
+        uint32_t client_id
+        size_t unanswered
+        string packet
+
+    cppclass Pushed:
+        uint32_t opcode, generation, keylen, valuelen
+        Db *db
+        Header header
+        const char *key
+        const char *value
+
     cppclass Upcall:
         int kind
         uint32_t a

@@ -7,7 +7,7 @@ from libcpp.deque cimport deque
 from libcpp.string cimport string
 from libcpp.vector cimport vector
 
-from ctdbpy.store.relays cimport Relays
+from ctdbpy.store.pushes cimport Pushes
 
 cdef struct Living:
     uint64_t heard_us
@@ -15,7 +15,7 @@ cdef struct Living:
     uint32_t pnn
     char pid_srvid[12]
 
-cdef class FileLocks(Relays):
+cdef class FileLocks(Pushes):
     cdef deque[Living] living                       # processes that nodes of other sites have just named
     cdef deque[string] recalls                      # keys of the records to ask for at the end of this turn
     cdef vector[uint64_t] recalled                  # hashes of the waits that have had their recall

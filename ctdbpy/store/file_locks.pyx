@@ -20,13 +20,13 @@ from libc.string cimport memcmp, memcpy
 from libcpp cimport bool as cbool
 from libcpp.string cimport string
 
-from ctdbpy.store.calls cimport CALL_DATA, CALL_NULL, CALL_WANT_READONLY
+from ctdbpy.store.calls cimport CALL_DATA, CALL_WANT_READONLY
 from ctdbpy.store.engine_types cimport Conn, Db, Header, hash64, load32, load64, store32, store64
 from ctdbpy.store.fields cimport (
-    AT_CALL_DB_ID, AT_CALL_FLAGS, AT_CALL_ID, AT_CALL_KEYLEN, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS,
+    AT_CALL_FLAGS, AT_CALL_KEYLEN, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS,
     AT_CONTROL_OPCODE, AT_MESSAGE_DATALEN, AT_MESSAGE_SRVID, AT_REQID, AT_SRCNODE,
 )
-from ctdbpy.store.relays cimport Relays
+from ctdbpy.store.pushes cimport Pushes
 from ctdbpy.store.storing cimport RO_FLAGS
 from ctdbpy.store.waiting cimport DONE
 
@@ -46,7 +46,6 @@ cdef enum:
     LIVING_US = 50000
     # The limit of `living`, `recalls` and `recalled`.
     WAITS_MAX = 1024
-    CALL_IMMEDIATE_MIGRATION = 1
     MESSAGE_DATA = 44
     CONTROL_DATA = 60
     CONTROL_NOREPLY = 1
@@ -58,7 +57,7 @@ cdef enum:
 cdef uint64_t SRVID_LIVING = 0xF7D2000000000000
 
 
-cdef class FileLocks(Relays):
+cdef class FileLocks(Pushes):
     """What the engine knows of smbd's habits. Without a node at another site it does nothing."""
 
     cdef cbool is_far(self, uint32_t pnn) noexcept nogil:
@@ -75,34 +74,25 @@ cdef class FileLocks(Relays):
             # Otherwise the call goes to an lmaster at this site, and `redirect` decides there.
             if lmaster == self.pnn or self.is_far(lmaster):
                 self.fetch_ahead(BYTE_RANGES, key, keylen)
-        Relays.send_call(self, db, dmaster, client_id, p, n, key, keylen)
+        Pushes.send_call(self, db, dmaster, client_id, p, n, key, keylen)
 
     cdef void redirect(self, Db *db, const char *key, uint32_t keylen, uint32_t dmaster, char *p,
                        size_t n) noexcept nogil:
         if db.db_id == SHARE_MODES and self.is_far(dmaster) and not self.is_far(load32(p + AT_SRCNODE)) \
                 and self.lmaster(key, keylen) == self.pnn and not load32(p + AT_CALL_FLAGS) & CALL_WANT_READONLY:
             self.fetch_ahead(BYTE_RANGES, key, keylen)
-        Relays.redirect(self, db, key, keylen, dmaster, p, n)
+        Pushes.redirect(self, db, key, keylen, dmaster, p, n)
 
     cdef void fetch_ahead(self, uint32_t db_id, const char *key, uint32_t keylen) noexcept nogil:
         """Ask for a record before a client does, if that is possible without waiting."""
         cdef Db *db = self.db(db_id)
         cdef Header header
-        cdef string call
-        cdef char *p
         if db == NULL or self.inactive or self.not_serving(db) or not self.fetch_collapse \
                 or db.in_flight.count(string(key, <size_t>keylen)) or not self.lock(db, key, keylen):
             return
         if self.read_or_create(db, key, keylen, &header) and header.dmaster != self.pnn \
                 and not header.flags & RO_FLAGS:
-            call.resize(CALL_DATA)
-            call.append(key, <size_t>keylen)
-            p = <char *>call.data()
-            store32(p + AT_CALL_FLAGS, CALL_IMMEDIATE_MIGRATION)
-            store32(p + AT_CALL_DB_ID, db_id)
-            store32(p + AT_CALL_ID, CALL_NULL)
-            store32(p + AT_CALL_KEYLEN, keylen)
-            self.send_call(db, header.dmaster, 0, p, call.size(), key, keylen)
+            self.migrate_here(db, header.dmaster, key, keylen)
         self.unlock(db, key, keylen)
 
     # -- on the node of the waiting process, and on the lmaster -----------------------
@@ -114,7 +104,7 @@ cdef class FileLocks(Relays):
                 and datalen >= AT_WATCHERS + WATCHER_BYTES and load32(data) > 0 \
                 and load32(data + AT_WATCHERS + AT_WATCHER_PNN) == former:
             self.prepare_wakeup(destnode, key, keylen, data + AT_WATCHERS)
-        return Relays.send_dmaster(self, operation, destnode, reqid, db, header, dmaster, former, key, keylen, data,
+        return Pushes.send_dmaster(self, operation, destnode, reqid, db, header, dmaster, former, key, keylen, data,
                                    datalen)
 
     cdef void prepare_wakeup(self, uint32_t pnn, const char *key, uint32_t keylen, const char *watcher) noexcept nogil:
@@ -151,10 +141,10 @@ cdef class FileLocks(Relays):
             self.recalls.pop_front()
             self.fetch_ahead(BYTE_RANGES, key.data(), <uint32_t>key.size())
             self.fetch_ahead(SHARE_MODES, key.data(), <uint32_t>key.size())
-        Relays.run_timers(self)
+        Pushes.run_timers(self)
 
     cdef uint64_t next_due_us(self) noexcept nogil:
-        return Relays.next_due_us(self) if self.recalls.empty() else self.now_us
+        return Pushes.next_due_us(self) if self.recalls.empty() else self.now_us
 
     # -- on the node of the process that unlocks -----------------------------------------
 
@@ -162,7 +152,7 @@ cdef class FileLocks(Relays):
         cdef Living process
         if n < MESSAGE_DATA + LIVING_BYTES or load64(p + AT_MESSAGE_SRVID) != SRVID_LIVING \
                 or not LIVING_BYTES <= load32(p + AT_MESSAGE_DATALEN) <= n - MESSAGE_DATA:
-            Relays.node_message(self, p, n)
+            Pushes.node_message(self, p, n)
             return
         process.heard_us = self.now_us
         process.file = hash64(p + MESSAGE_DATA + LIVING_BYTES, load32(p + AT_MESSAGE_DATALEN) - LIVING_BYTES)
@@ -178,7 +168,7 @@ cdef class FileLocks(Relays):
         cdef size_t i
         cdef uint64_t file, until_us
         if not self.is_far(pnn) or queued or n < CALL_DATA or load32(p + AT_CALL_KEYLEN) > n - CALL_DATA:
-            return Relays.node_call(self, p, n, queued)
+            return Pushes.node_call(self, p, n, queued)
         file = hash64(p + CALL_DATA, load32(p + AT_CALL_KEYLEN))
         for i in range(self.living.size(), 0, -1):
             until_us = self.living[i - 1].heard_us + KEEP_US
@@ -188,7 +178,7 @@ cdef class FileLocks(Relays):
                 self.enqueue(&self.late, 0, p, n)
                 self.late_us = until_us if self.late_us == 0 else min(self.late_us, until_us)
                 return DONE
-        return Relays.node_call(self, p, n, queued)
+        return Pushes.node_call(self, p, n, queued)
 
     cdef cbool relay(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil:
         if self.is_far(pnn) and n >= CONTROL_DATA + PID_SRVID_BYTES \
@@ -197,7 +187,7 @@ cdef class FileLocks(Relays):
                 and not load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY and self.is_living(pnn, p + CONTROL_DATA):
             self.reply_to(conn, load32(p + AT_REQID), 0, 0, 0)
             return True
-        return Relays.relay(self, conn, pnn, p, n)
+        return Pushes.relay(self, conn, pnn, p, n)
 
     cdef cbool is_living(self, uint32_t pnn, const char *pid_srvid) noexcept nogil:
         """True if node pnn has just said that this process exists."""

@@ -9,7 +9,7 @@ Request, native byte order:
     kind                            body
     TRAVERSE                        u32 reqid   u32 owner   u32 with empty   u32 chunk limit
     PULL                            u32 lmaster   u32 chunk limit   u32 n   n × u32 lmasters
-    PUSH, UPDATE, MERGE             u32 pnn   u32 n   n × u32 lmasters   rec_buffer
+    PUSH, MERGE, both UPDATEs       u32 pnn   u32 n   n × u32 lmasters   rec_buffer
     GATHER                          u32 pnn   u32 with own copy
     SPREAD                          u32 pnn   u32 chunk limit   u32 n   n × u32 lmasters
     DIGEST                          nothing, or a rec_buffer
@@ -26,7 +26,7 @@ last = 0; the end has last = 1 and carries a text when status is not 0, otherwis
     GATHER, MERGE                   -                                u32 number of records taken in
     PUSH                            -                                u32 number of records, then for each key
                                                                      to schedule for deletion: u32 length, key
-    UPDATE                          -                                u32 number of records stored
+    both UPDATEs                    -                                u32 number of records stored
     COUNT                           -                                u64 records, u64 records with data
     FREEZE                          -                                `EMPTY_COPY` or nothing
     DIGEST                          -                                u64 sequence number, u64 digest
@@ -98,7 +98,7 @@ class Kind(IntEnum):
     GATHER = 18
     MERGE = 19
     SPREAD = 20
-    SYNC = 21
+    HANDLES_UPDATE = 21
     FREE_AREAS = 22
     DIGEST = 23
     KEEP = 24
@@ -177,6 +177,13 @@ class Update(_Buffer):
     """Store a rec_buffer by the rules of UPDATE_RECORD: see `bulk.update_records`."""
 
     kind: ClassVar[Kind] = Kind.UPDATE
+
+
+@immutable
+class HandlesUpdate(Update):
+    """An update of the backups of persistent handles: see `journal.commit`."""
+
+    kind: ClassVar[Kind] = Kind.HANDLES_UPDATE
 
 
 @immutable
@@ -264,7 +271,7 @@ class Plain:
 Task = Traverse | Pull | Push | Update | Gather | Merge | Spread | VacuumScan | Digest | Keep | Plain
 
 _BUFFERS: Final[dict[Kind, type[Push] | type[Update] | type[Merge]]] = {
-    each.kind: each for each in (Push, Update, Merge)
+    each.kind: each for each in (Push, Update, HandlesUpdate, Merge)
 }
 
 
@@ -405,7 +412,7 @@ def _unpack_task(kind: Kind, body: bytes) -> Task:
             lmaster, limit, size = _unpack(_PULL, body)
             lmasters, _ = _unpack_map(body, _PULL.size, size)
             return Pull(lmaster, lmasters, limit)
-        case Kind.PUSH | Kind.UPDATE | Kind.MERGE:
+        case Kind.PUSH | Kind.UPDATE | Kind.HANDLES_UPDATE | Kind.MERGE:
             pnn, size = _unpack(_STORE, body)
             lmasters, at = _unpack_map(body, _STORE.size, size)
             return _BUFFERS[kind](body[at:], pnn, lmasters)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk
+from ctdbpy.store.disks import sync_path
 from ctdbpy.store.tdb import NOSYNC, Tdb
 
 if TYPE_CHECKING:
@@ -66,7 +67,7 @@ def dismiss(directory: Path, name: str) -> None:
     for path in kept_copies(directory):
         if name in ("", database_of(path)):
             path.rename(f"{path}{_DISMISSED}")
-    _sync(directory)
+    sync_path(directory)
 
 
 @contextmanager
@@ -79,11 +80,11 @@ def _new_file(tdb: Tdb, stem: str) -> Iterator[tuple[str, str]]:
         _remove(draft)
         try:
             yield draft, path
-            _sync(draft)
+            sync_path(draft)
             os.rename(draft, path)
         finally:
             _remove(draft)
-        _sync(directory)
+        sync_path(directory)
     except OSError as error:
         raise StoreError(f"cannot write {path!r}: {error.strerror}") from error
 
@@ -91,11 +92,3 @@ def _new_file(tdb: Tdb, stem: str) -> Iterator[tuple[str, str]]:
 def _remove(path: str) -> None:
     with suppress(FileNotFoundError):
         os.unlink(path)
-
-
-def _sync(path: str | Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -242,32 +242,6 @@ cdef class RecordsPort(Sites):
             raise StoreError(f"cannot read record {key!r} of database 0x{db_id:08x}: libtdb failed")
         return True, (<bytes>self.record.data()[:self.record.size()] if found == RECORD_FOUND else None)
 
-    def store_copy(self, uint32_t db_id, bytes key not None, bytes header not None, bytes value not None):
-        """Store a copy that a record's owner has sent, unless the stored one is as new.
-
-        Returns False if the chain is locked or the database may not be used now. It does no harm if later
-        packets about the record were handled before this copy, because they have a higher rsn.
-        """
-        cdef Db *db = self.need(db_id)
-        cdef Header held, pushed
-        cdef char *p = key
-        cdef uint32_t keylen = <uint32_t>len(key)
-        cdef cbool good
-        cdef int found
-        if len(header) != HEADER_BYTES or keylen == 0:
-            raise StoreError(f"cannot store a copy in database 0x{db_id:08x}: it has no key or no header")
-        if self.not_serving(db) or not self.lock(db, p, keylen):
-            return False
-        pushed.load(<char *>header)
-        found = self.read(db, p, keylen, &held)
-        good = found != RECORD_UNREADABLE
-        if good and (found == RECORD_ABSENT or (held.dmaster != self.pnn and held.rsn < pushed.rsn)):
-            good = self.store(db, p, keylen, &pushed, <char *>value, <uint32_t>len(value))
-        self.unlock(db, p, keylen)
-        if not good:
-            raise StoreError(f"cannot store a copy of record {key!r} in database 0x{db_id:08x}: libtdb failed")
-        return True
-
     def tdb_seqnum(self, uint32_t db_id):
         """libtdb's change counter of the file."""
         return <uint32_t>tdb_get_seqnum(self.need(db_id).tdb)
@@ -338,7 +312,9 @@ cdef class RecordsPort(Sites):
         cdef uint32_t keylen = <uint32_t>len(key)
         cdef cbool deleted = False
         cdef int found
-        if self.not_serving(db) or self.lmaster(p, keylen) == self.pnn or not self.lock(db, p, keylen):
+        # A pushed copy that waits in the key's queue would outlive the record.
+        if self.not_serving(db) or self.lmaster(p, keylen) == self.pnn or db.waits.count(<string>key) \
+                or not self.lock(db, p, keylen):
             return False
         found = self.read(db, p, keylen, &now)
         # Absent includes data that is shorter than a header. That is deleted, too.

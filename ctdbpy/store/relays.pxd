@@ -10,9 +10,10 @@ from ctdbpy.store.engine_types cimport Conn, Relay
 
 cdef class Relays(Answers):
     cdef ordered_map[uint32_t, Relay] relays       # by the reqid of the packet to the other node
-    cdef uint32_t last_relay
+    cdef uint32_t last_reqid
     cdef uint64_t relay_limit_us
 
     cdef cbool relay(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil
     cdef void relayed(self, uint32_t pnn, const char *p, size_t n) noexcept nogil
     cdef void fail_relay(self, Relay *relay, const char *why) noexcept nogil
+    cdef uint32_t new_reqid(self) noexcept nogil

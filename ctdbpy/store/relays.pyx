@@ -51,6 +51,7 @@ cdef class Relays(Answers):
     cdef cbool relay(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil:
         """Send a client's control to another node. False if the core has to do it, or to refuse it."""
         cdef Relay *relay
+        cdef uint32_t reqid
         cdef char *q
         if n < CONTROL_DATA or load32(p + AT_CONTROL_OPCODE) != CHECK_PID_SRVID \
                 or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA \
@@ -60,18 +61,23 @@ cdef class Relays(Answers):
         if pnn < self.far.size() and self.far[pnn]:
             # If the link to another site breaks, the core has to decide on the answer.
             return False
-        self.last_relay = (self.last_relay + 1) | RELAYED
-        q = self.packet_to_node(pnn, OP_REQ_CONTROL, n, self.last_relay, self.pnn)
+        reqid = self.new_reqid()
+        q = self.packet_to_node(pnn, OP_REQ_CONTROL, n, reqid, self.pnn)
         if q == NULL:
             return False
         memcpy(q + AT_BODY, p + AT_BODY, n - AT_BODY)
         store32(q + AT_CONTROL_CLIENT_ID, conn.id)
-        relay = &self.relays[self.last_relay]
+        relay = &self.relays[reqid]
         relay.pnn = pnn
         relay.client_id = conn.id
         relay.reqid = load32(p + AT_REQID)
         relay.due_us = self.now_us + self.relay_limit_us
         return True
+
+    cdef uint32_t new_reqid(self) noexcept nogil:
+        """The id for a control whose answer the engine handles itself."""
+        self.last_reqid = (self.last_reqid + 1) | RELAYED
+        return self.last_reqid
 
     cdef void node_reply(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
         if load32(p + AT_REQID) & RELAYED:

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Final
 
 from ctdbpy.errors import StoreError
-from ctdbpy.store import bulk, jobs
+from ctdbpy.store import bulk, jobs, journal
 from ctdbpy.store.chains import are_empty, chain_starts
 from ctdbpy.store.digests import add_records
 from ctdbpy.store.jobs import Database, Kind, Task
@@ -100,6 +100,8 @@ class Session:
             case jobs.Update():
                 if self.is_frozen:
                     raise WrongState(f"cannot update {self.database.path!r}: it is frozen")
+                if isinstance(task, jobs.HandlesUpdate):
+                    return jobs.pack_count(journal.commit(self.tdb, task.buffer, self.database.db_id))
                 stored = bulk.update_records(
                     self.tdb,
                     task.buffer,
@@ -107,6 +109,7 @@ class Session:
                     is_volatile=self.database.is_volatile,
                     pnn=task.pnn,
                     lmasters=task.lmasters,
+                    prepare=lambda: journal.checkpoint(self.tdb),
                 )
                 return jobs.pack_count(stored)
             case jobs.Digest():
@@ -206,8 +209,6 @@ class Session:
                     raise WrongState(f"cannot repack {self.database.path!r}: it is frozen")
                 if not self.tdb.is_in_memory and bulk.count(self.tdb)[0] <= REPACKED_MAX:
                     self.tdb.repack()
-            case Kind.SYNC:
-                self.tdb.sync()
             case Kind.COUNT:
                 with self._marked():
                     return jobs.pack_counts(*bulk.count(self.tdb))
@@ -226,6 +227,7 @@ class Session:
             self._cancel()
         if self.tdb.is_in_memory:
             self._before = dict(self.tdb.traverse())
+        journal.checkpoint(self.tdb)
         self.in_transaction = True
         self._stored = None
 

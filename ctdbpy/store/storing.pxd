@@ -6,6 +6,7 @@ from libc.stdint cimport uint32_t
 from libcpp cimport bool as cbool
 
 cdef enum RecordFlag:
+    PERSISTENT = 0x00000001
     MIGRATED_WITH_DATA = 0x00010000
     VACUUM_MIGRATED = 0x00020000
     AUTOMATIC = 0x00040000

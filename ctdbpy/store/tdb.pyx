@@ -468,6 +468,13 @@ cdef class Tdb:
         """This handle leaves so many deleted records in each chain, to use their room there again."""
         libtdb.tdb_set_max_dead(self.handle(), number)
 
+    def set_syncs(self, bint syncs):
+        """Set whether this handle's transactions sync the file."""
+        if syncs:
+            libtdb.tdb_remove_flags(self.handle(), NOSYNC)
+        else:
+            libtdb.tdb_add_flags(self.handle(), NOSYNC)
+
     def enable_seqnum(self):
         """Count every change from now on."""
         libtdb.tdb_enable_seqnum(self.handle())
@@ -512,17 +519,6 @@ cdef class Tdb:
     def wipe_all(self):
         """Delete every record. Waits for all chains. Raises StoreError."""
         self.run(libtdb.tdb_wipe_all, "wipe")
-
-    def sync(self):
-        """Write everything stored so far to the disk. Does nothing for a TDB in memory. Raises StoreError."""
-        cdef int fd = libtdb.tdb_fd(self.handle())
-        if fd < 0:
-            return
-        try:
-            # Use libtdb's descriptor: opening the file again and closing it would drop libtdb's locks.
-            os.fdatasync(fd)
-        except OSError as error:
-            raise StoreError(f"cannot flush {self.path!r}: {error.strerror}") from error
 
     def repack(self):
         """Rewrite the file without free areas, in one transaction. Raises StoreError."""

@@ -26,7 +26,8 @@ TEXT_MAX: Final = 512
 FIELDS_MAX: Final = 64
 #: Most profiles in one list, more than a cluster has nodes. A longer list is refused.
 PROFILES_MAX: Final = 1024
-
+#: Feature: the node pushes records as Samba 4.25 expects, and deletes the records of closed handles.
+PERSISTENT_HANDLES: Final = "persistent-handles"
 
 #: The field `lock` if no cluster lock is configured. Else `holds`, `seen` or `free` makes its text.
 NO_LOCK: Final = "none"

@@ -12,14 +12,11 @@ from typing import IO, Final
 
 from ctdbpy.cli.ctdb.tool import BadUsage, Failed, Tool, leading_number, parse_number, warn
 from ctdbpy.client.databases import Database, open_file
-from ctdbpy.client.records import locked
+from ctdbpy.client.records import locked, store_and_push
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import StoreError
 from ctdbpy.store.tdb import Tdb
-from ctdbpy.wire.constants import BROADCAST_ACTIVE, RecordFlag
-from ctdbpy.wire.controls import Control
-from ctdbpy.wire.databases import PushRecord
-from ctdbpy.wire.nodes import VnnMap
+from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.records import RecordHeader
 
 #: Bytes that are printed as hexadecimal digits: all that are not printable ASCII, quotes and backslashes.
@@ -157,15 +154,8 @@ def do_deletekey(tool: Tool, name: str, key_text: str) -> None:
 
 def do_pushrecord(tool: Tool, name: str, key_text: str, value_text: str) -> None:
     database = _volatile(tool, name)
-    vnnmap: VnnMap = tool.connection.ask(Control.GETVNNMAP)
     with _attached(tool, database) as tdb:
-        key, value = _parse(key_text, "key"), _parse(value_text, "value")
-        with locked(tool.connection, tdb, database, key) as record:
-            flags = record.header.flags | RecordFlag.MIGRATED_WITH_DATA
-            record.header = RecordHeader(record.header.rsn + 1, record.header.dmaster, 0, flags)
-            record.store(value)
-            pushed = PushRecord(vnnmap.generation, database.db_id, record.header, key, value)
-            tool.connection.tell(Control.PUSH_RECORD, pushed, destnode=BROADCAST_ACTIVE)
+        store_and_push(tool.connection, tdb, database, _parse(key_text, "key"), _parse(value_text, "value"))
 
 
 def _volatile(tool: Tool, name: str) -> Database:

@@ -18,6 +18,7 @@ from ctdbpy.client.quorum import QuorumState, profiles_of, quorum_of
 from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.link_security import REFUSED
+from ctdbpy.wire.profiles import PERSISTENT_HANDLES
 from ctdbpy.wire.structures import VnnMap
 
 #: A little more than a leader's time between two broadcasts.
@@ -176,6 +177,7 @@ def status(cluster: Cluster, *, settle_s: float = sight.SETTLE_S) -> ClusterStat
         unserved_addresses=tuple(address for address, pnn in seen.addresses.items() if pnn is None),
         notes=(
             *mixed_releases(nodes),
+            *unsafe_handles(nodes),
             *(security_notes(profiles, connection.pnn, others) if len(nodes) > 1 else ()),
             *(sorted(storage_costs) if len(nodes) > 1 else ()),
         ),
@@ -193,6 +195,18 @@ def mixed_releases(nodes: Iterable[NodeState]) -> Iterator[str]:
     if len(by_release) > 1:
         told = "; ".join(f"{release} on node {', '.join(pnns)}" for release, pnns in by_release.items())
         yield f"nodes run different releases: {told}. Finish the upgrade soon"
+
+
+def unsafe_handles(nodes: Iterable[NodeState]) -> Iterator[str]:
+    """A note if a node runs a release that acknowledges the pushes of Samba 4.25 without copying them."""
+    features = {
+        str(node.node): (node.profile or {}).get("features", "").split()
+        for node in nodes
+        if "DISCONNECTED" not in node.state
+    }
+    older = [pnn for pnn in features if PERSISTENT_HANDLES not in features[pnn]]
+    if older and any(features.values()):  # A cluster of ctdbd has no profiles.
+        yield f"persistent SMB handles are not safe: an older release runs on node {', '.join(older)}"
 
 
 def _quorum(found: QuorumState | None) -> Quorum | None:

@@ -10,13 +10,12 @@ from typing import Any, Final
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, no_database, of_client, of_database
 from ctdbpy.core.effects import JobKind, SetHealth
-from ctdbpy.core.procedures import Promise
 from ctdbpy.core.records.commit_numbers import number_in, read_number
 from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.core.state import Database, Freeze
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import I32, U32, U64, Str0
-from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, DbFlag
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, BROADCASTS, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control, encode_reply
 from ctdbpy.wire.names import why_not_file
 from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData
@@ -221,25 +220,15 @@ def _cancel_update(_components: Components, request: Request, database: Database
     return OK
 
 
-def _push_record(
-    components: Components, _request: Request, pushed: PushRecord
-) -> Reply | Coroutine[Any, Any, Reply]:
-    """Store a copy of a record that must survive the death of its dmaster.
-
-    If this node is the dmaster itself, or if the generation has changed, nothing is stored.
-    """
-    state = components.state
-    database = state.databases.get(pushed.db_id)
+def _push_record(components: Components, request: Request, pushed: PushRecord) -> Reply:
+    """Refuse a push that the record engine has not taken (`store.pushes`)."""
+    database = components.state.databases.get(pushed.db_id)
     if database is None:
         return no_database(pushed.db_id)
-    if pushed.generation != state.generation or pushed.header.dmaster == state.pnn:
-        return OK
-    return _when_pushed(database, components.pushes.take(database, pushed))
-
-
-async def _when_pushed(database: Database, push: Promise[str]) -> Reply:
-    problem = await push
-    return refuse(f"cannot store in {database.name!r}: {problem}") if problem else OK
+    if request.control.destnode in BROADCASTS:
+        return OK  # Clients of older releases send the copies themselves, also to their own node.
+    reason = "the key is empty" if database.is_volatile else "it is not volatile"
+    return refuse(f"cannot push a record of {database.name!r}: {reason}")
 
 
 # -- vacuum ---------------------------------------------------------------------------------------
@@ -296,6 +285,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.START_PERSISTENT_UPDATE: of_database(_start_update),
     Control.CANCEL_PERSISTENT_UPDATE: of_database(_cancel_update),
     Control.PUSH_RECORD: _push_record,
+    Control.PUSH_RECORD_STORE: _push_record,
     Control.SCHEDULE_FOR_DELETION: _schedule_deletion,
     Control.TRY_DELETE_RECORDS: _try_delete,
     Control.VACUUM_FETCH: _vacuum_fetch,

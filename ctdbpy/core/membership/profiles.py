@@ -16,7 +16,7 @@ from ctdbpy.core.quorum import AGREES
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
-from ctdbpy.wire.profiles import Profile, Profiles
+from ctdbpy.wire.profiles import PERSISTENT_HANDLES, Profile, Profiles
 from ctdbpy.wire.srvids import SRVID_PROFILES
 
 #: Feature: as leader, the node wants to know whether a copy that it has had frozen is empty.
@@ -30,7 +30,15 @@ LOCK_VALUE: Final = "lock-value"
 #: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
 HEALTH_CHECKS: Final = "health-checks"
 #: What this release can do and older ones cannot, one word each.
-FEATURES: Final = (AGREES, EMPTY_COPIES, EARLY_COMMITS, HISTORIES, LOCK_VALUE, HEALTH_CHECKS)
+FEATURES: Final = (
+    AGREES,
+    EMPTY_COPIES,
+    EARLY_COMMITS,
+    HISTORIES,
+    LOCK_VALUE,
+    HEALTH_CHECKS,
+    PERSISTENT_HANDLES,
+)
 
 
 def own_profile(state: State) -> Profile:

@@ -146,14 +146,16 @@ class Commits:
             asked_in = state.generation
             # A node answers an update without records when it serves the database.
             nothing = RecBuffer(database.db_id, ()).pack()
-            answers = [self._routing.call(pnn, Control.UPDATE_RECORD, nothing) for pnn in self._storing()]
+            answers = [
+                self._routing.call(pnn, Control.UPDATE_RECORD, nothing) for pnn in state.storing_nodes()
+            ]
             if all([(await answer).is_good for answer in answers]):
                 return True
         return not state.is_recovering
 
     async def _store_on_main_site(self, database: Database, buffer: bytes, client_id: int) -> str:
         """Returns what went wrong, or ""."""
-        nodes = self._storing()
+        nodes = self._state.storing_nodes()
         database.committing = client_id
         try:
             answers = [
@@ -168,18 +170,6 @@ class Commits:
         finally:
             database.committing = 0
         return failed
-
-    def _storing(self) -> list[int]:
-        """The nodes that a commit waits for: those of the map, and members without the lmaster role."""
-        state = self._state
-        # Ask all nodes of the map, even if they seem to be gone: this node's view of flags may be out of
-        # date.
-        nodes = list(state.lmasters) or [state.pnn]
-        for pnn in sorted(state.membership.participants.difference(nodes)):
-            profile = state.profiles.get(pnn)
-            if profile is not None and profile.get("lmaster") == "no" and state.nodes[pnn].is_active:
-                nodes.append(pnn)
-        return nodes
 
     async def _commit_by_leader(self, client: Client, database: Database, buffer: bytes) -> Reply:
         """Have the leader commit, and wait until this remote node has the commit, too."""
@@ -255,8 +245,10 @@ class Commits:
     async def _write(self, database: Database, buffer: bytes) -> Reply:
         state = self._state
         thaws = database.thaws
-        copies = self._runner.spawn("copies", self._pushes.finish()) if self._pushes.are_under_way else None
-        job = self._jobs.start(JobKind.UPDATE, database.db_id, buffer)
+        kind = JobKind.UPDATE
+        if self._pushes.may_prune(database):
+            kind, state.handles_changed_s = JobKind.HANDLES_UPDATE, state.now_s
+        job = self._jobs.start(kind, database.db_id, buffer)
         outcome = await self._runner.limit(job.ended, state.tunables.control_timeout, _LATE)
         if outcome is _LATE:
             self._jobs.stop(job.job_id)
@@ -270,12 +262,6 @@ class Commits:
             # While this update waited, the database was frozen and perhaps restored. Other nodes may have
             # stored the update before that and lost it, so it must not count as done.
             return refuse(f"cannot update {database.name!r}: it was frozen meanwhile")
-        if copies is not None:
-            # The client relies on the copies pushed earlier. If one is missing, the commit has to fail and
-            # lead to a recovery.
-            problem = await self._runner.limit(copies, state.tunables.control_timeout, _LATE.error)
-            if problem:
-                return refuse(f"cannot keep a copy that was pushed before this update: {problem}")
         return OK
 
     def settle(self) -> None:
@@ -295,7 +281,7 @@ class Commits:
 
     def _cannot(self, client_id: int, database: Database) -> str:
         if self._state.is_recovering and not (
-            self._serving.serves(database) and all(map(self._commits_early, self._storing()))
+            self._serving.serves(database) and all(map(self._commits_early, self._state.storing_nodes()))
         ):
             return _IN_RECOVERY
         if database.is_volatile:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import ctdbpy
-from ctdbpy.client.commands.cluster import mixed_releases
+from ctdbpy.client.commands.cluster import mixed_releases, unsafe_handles
 from ctdbpy.client.commands.states import NodeState
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import NodeFlag
@@ -93,6 +93,18 @@ def test_status_shows_each_nodes_own_report(run: Run, make: Cluster) -> None:
     wait_until(lambda: all(profiles("status")), "both are known")
     assert [each["version"] for each in profiles("status")] == [ctdbpy.__version__] * 2
     assert [each["quorum"] for each in profiles("node", "status", "1")] == ["none"]
+
+
+def test_status_warns_that_handles_are_not_safe_beside_an_older_release():
+    def notes(*features):
+        profiles = [each and {"features": each} for each in features]
+        rows = [NodeState(pnn, "", "OK", False, False, profile=each) for pnn, each in enumerate(profiles)]
+        return list(unsafe_handles(rows))
+
+    assert notes("a persistent-handles", "persistent-handles") == notes(None, None) == []
+    assert notes("persistent-handles", "histories", None) == [
+        "persistent SMB handles are not safe: an older release runs on node 1, 2"
+    ]
 
 
 def test_status_names_the_nodes_that_an_upgrade_has_left_out() -> None:

@@ -40,6 +40,8 @@ class FakeRecords:
 
     def __init__(self, pnn: int = 0) -> None:
         self.pnn = pnn
+        self.push_targets = (), ()
+        self.deferred, self.calling = set(), set()
         self.databases: dict[int, FakeDatabase] = {}
         self.refused: dict[str, str] = {}
         self.generation = 0
@@ -129,15 +131,8 @@ class FakeRecords:
             raise Busy
         return database.records.get(key)
 
-    def store_copy(self, db_id: int, key: bytes, header: bytes, value: bytes) -> bool:
-        database = self.databases[db_id]
-        if key in database.locked or database.frozen:
-            return False
-        held = database.records.get(key)
-        known = RecordHeader.unpack(held) if held else None
-        if known is None or (known.dmaster != self.pnn and known.rsn < RecordHeader.unpack(header).rsn):
-            database.records[key] = header + value
-        return True
+    def set_push_targets(self, pnns, older):
+        self.push_targets = pnns, older
 
     def tdb_seqnum(self, db_id: int) -> int:
         return self.databases[db_id].seqnum
@@ -217,6 +212,15 @@ class FakeRecords:
 
     def has_srvid(self, client_id: int, srvid: int) -> bool:
         return srvid in self.srvids.get(client_id, [])
+
+    def defer_calls(self, client_id):
+        self.deferred.add(client_id)
+
+    def resume_calls(self, client_id):
+        self.deferred.remove(client_id)
+
+    def awaits_call(self, client_id):
+        return client_id in self.calling
 
     def register_tunnel(self, client_id: int, tunnel_id: int) -> bool:
         return self.tunnels.setdefault(tunnel_id, client_id) == client_id

@@ -479,22 +479,6 @@ def test_a_nodes_file_that_cannot_be_read_is_refused() -> None:
         assert "no such file" in reply.error
 
 
-def test_pushed_records_are_stored_unless_owned_or_of_another_generation() -> None:
-    harness = Harness()
-    db_id = harness.attach()
-    stored = harness.records.databases[db_id].records
-
-    def push(generation: int, dmaster: int) -> int:
-        pushed = PushRecord(generation, db_id, RecordHeader(5, dmaster), b"k", b"v")
-        return harness.ask(Control.PUSH_RECORD, pushed.pack()).status
-
-    assert push(GENERATION - 1, 1) == 0
-    assert push(GENERATION, 0) == 0
-    assert not stored
-    assert push(GENERATION, 1) == 0
-    assert stored[b"k"] == RecordHeader(5, 1, 0, 0x10000).pack() + b"v"
-
-
 def test_controls_for_clients_only_are_refused_to_nodes() -> None:
     harness = Harness()
     for control in (Control.REGISTER_SRVID, Control.TUNNEL_REGISTER):

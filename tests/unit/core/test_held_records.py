@@ -15,8 +15,7 @@ from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S, LockHolder, LockHolders
 from ctdbpy.wire.packets import ReqControl
-from ctdbpy.wire.records import RecordHeader, db_id_of
-from ctdbpy.wire.structures import PushRecord
+from ctdbpy.wire.records import db_id_of
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import of_kind
 from tests.unit.core.test_clusters import PERSISTENT, agree, attach, stored
@@ -214,19 +213,6 @@ def test_an_update_from_before_the_recovery_is_not_stored_in_a_rebuilt_database(
     )
     cluster.give(follower, NodeControlArrived(other, update))
     assert not stored(cluster, follower, PERSISTENT)
-
-
-def test_a_commit_does_not_wait_for_a_copy_pushed_to_the_held_database(cluster: Cluster) -> None:
-    _, follower, other = roles(cluster)
-    Holder(cluster, follower)
-    recover(cluster, follower)
-    harness = cluster.nodes[follower]
-    harness.records.databases[OUTER].locked.add(b"k")
-    pushed = PushRecord(harness.node.state.generation, OUTER, RecordHeader(5, other), b"k", b"v")
-    cluster.send(other, Control.PUSH_RECORD, pushed.pack(), dest=follower)
-    reqid = cluster.send(follower, Control.TRANS3_COMMIT, buffer(db_id_of(PERSISTENT)))
-    cluster.advance(0.1)
-    assert statuses(cluster, follower, reqid) == [0]
 
 
 def test_an_attach_waits_only_for_its_own_database(cluster: Cluster) -> None:

@@ -1,163 +1,53 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Pushed copies of records, and updates that are answered only after them."""
+"""Which nodes get pushed copies, and when the records of closed handles are deleted."""
 
 from __future__ import annotations
 
-from ctdbpy.core.effects import Effect, JobKind, ReplyToNode
-from ctdbpy.core.inputs import LinkUp, NodeControlArrived
-from ctdbpy.errors import StoreError
-from ctdbpy.wire.constants import ControlFlag
+import pytest
+
+from ctdbpy.core.effects import JobKind
+from ctdbpy.core.inputs import LinkUp
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.packets import ReqControl
+from ctdbpy.wire.profiles import PERSISTENT_HANDLES, Profile
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
 from ctdbpy.wire.structures import PushRecord
-from tests.unit.core.fakes import Harness, of_kind, several_nodes
+from tests.unit.core.fakes import Harness, several_nodes
 
-KEY = b"k"
-
-
-class Receiver:
-    """A node that gets pushed copies and updates from node 1. Its workers answer when they are told to."""
-
-    def __init__(self) -> None:
-        self.harness = Harness(several_nodes(2))
-        self.harness.give(LinkUp(1))
-        self.state = self.harness.running_with_all()
-        self.db_id = self.harness.attach()
-        self.persistent = self.harness.attach("p.tdb", Control.DB_ATTACH_PERSISTENT)
-        self.database = self.harness.records.databases[self.db_id]
-        self.harness.hold_jobs = True
-
-    def control(self, opcode: Control, data: bytes, *, flags: int = 0) -> list[Effect]:
-        control = ReqControl(
-            generation=0,
-            destnode=0,
-            srcnode=1,
-            reqid=5,
-            opcode=opcode,
-            srvid=0,
-            client_id=0,
-            flags=flags,
-            data=data,
-        )
-        return self.harness.give(NodeControlArrived(1, control))
-
-    def push(self, rsn: int = 5) -> None:
-        pushed = PushRecord(self.state.generation, self.db_id, RecordHeader(rsn, 1), KEY, b"v")
-        self.control(Control.PUSH_RECORD, pushed.pack(), flags=int(ControlFlag.NOREPLY))
-
-    def update(self) -> list[Effect]:
-        buffer = RecBuffer(self.persistent, (RecData.of(b"p", RecordHeader(1), b"v"),))
-        return self.control(Control.UPDATE_RECORD, buffer.pack())
-
-    def finish(self, kind: JobKind) -> list[int]:
-        """Let the jobs of a kind end. Returns the statuses of the replies that follow."""
-        ended = [job for job in self.harness.held if job.kind is kind]
-        self.harness.held = [job for job in self.harness.held if job.kind is not kind]
-        assert ended
-        effects = [
-            effect
-            for job in ended
-            for answer in self.harness.workers.do(job)
-            for effect in self.harness.give(answer)
-        ]
-        return [each.status for each in of_kind(effects, ReplyToNode)]
-
-    def stored(self) -> bytes | None:
-        return self.database.records.get(KEY)
+NO_PROFILE, OLDER = None, "histories"
 
 
-def copy(rsn: int) -> bytes:
-    return RecordHeader(rsn, 1, 0, 0x10000).pack() + b"v"
+def beside(features):
+    harness = Harness(several_nodes(3))
+    harness.give(LinkUp(1))
+    if features is not NO_PROFILE:
+        harness.node.state.profiles[1] = Profile.of(1, features=features)
+    harness.running_with_all()
+    return harness
 
 
-def test_a_copy_is_stored_at_once_and_a_later_update_is_answered_when_it_is_on_disk() -> None:
-    node = Receiver()
-    node.push()
-    assert node.stored() == copy(5)
-    assert not of_kind(node.update(), ReplyToNode)
-    assert node.finish(JobKind.UPDATE) == []
-    assert node.finish(JobKind.SYNC) == [0]
+@pytest.mark.parametrize(("features", "older"), [(PERSISTENT_HANDLES, ()), (NO_PROFILE, (1,)), (OLDER, (1,))])
+def test_a_push_goes_to_the_other_members(features, older):
+    assert beside(features).records.push_targets == ((1,), older)
 
 
-def test_an_update_that_came_before_the_copy_does_not_wait_for_it() -> None:
-    node = Receiver()
-    node.update()
-    node.push()
-    assert node.finish(JobKind.UPDATE) == [0]
+@pytest.mark.parametrize(
+    ("name", "features", "kind"),
+    [
+        ("brlock_persistent.tdb", PERSISTENT_HANDLES, JobKind.HANDLES_UPDATE),
+        ("brlock_persistent.tdb", OLDER, JobKind.UPDATE),
+        ("brlock_persistent.tdb", NO_PROFILE, JobKind.UPDATE),
+        ("secrets.tdb", PERSISTENT_HANDLES, JobKind.UPDATE),
+    ],
+)
+def test_only_backups_of_handles_are_pruned_and_only_if_all_nodes_accept_that(name, features, kind):
+    harness = beside(features)
+    db_id = harness.attach(name, Control.DB_ATTACH_PERSISTENT)
+    harness.hold_jobs = True
+    harness.send(7, Control.UPDATE_RECORD, RecBuffer(db_id, (RecData.of(b"k", RecordHeader(2), b""),)).pack())
+    assert [job.kind for job in harness.held] == [kind]
 
 
-def test_a_copy_that_cannot_be_flushed_fails_the_update_after_it() -> None:
-    node = Receiver()
-    node.harness.workers.failing.add(JobKind.SYNC)
-    node.push()
-    node.update()
-    node.finish(JobKind.UPDATE)
-    assert node.finish(JobKind.SYNC) == [-1]
-
-
-def test_a_copy_waits_for_its_chain_and_the_update_for_the_copy() -> None:
-    node = Receiver()
-    node.database.locked.add(KEY)
-    node.push()
-    node.update()
-    assert node.finish(JobKind.UPDATE) == []
-    node.harness.advance(0.5)
-    assert node.stored() is None
-    node.database.locked.clear()
-    node.harness.advance(0.5)
-    assert node.stored() == copy(5)
-    assert node.finish(JobKind.SYNC) == [0]
-
-
-def test_a_chain_that_stays_locked_fails_the_update() -> None:
-    node = Receiver()
-    node.database.locked.add(KEY)
-    node.push()
-    node.update()
-    node.finish(JobKind.UPDATE)
-    effects = node.harness.advance(61)
-    assert [each.status for each in of_kind(effects, ReplyToNode)] == [-1]
-
-
-def test_copies_that_arrive_during_a_flush_share_the_next_one() -> None:
-    node = Receiver()
-    for rsn in range(5, 10):
-        node.push(rsn)
-    assert node.stored() == copy(9)
-    assert [job.kind for job in node.harness.held] == [JobKind.SYNC]
-    node.push(10)
-    node.push(11)
-    node.finish(JobKind.SYNC)
-    assert [job.kind for job in node.harness.held] == [JobKind.SYNC]
-    node.finish(JobKind.SYNC)
-    assert not node.harness.held
-    assert not node.harness.node.components.pushes.are_under_way
-
-
-def test_a_copy_that_waits_for_its_chain_is_dropped_in_a_new_generation():
-    """The recovery may have deleted the record, which the copy would bring back."""
-    node = Receiver()
-    node.database.locked.add(KEY)
-    node.push()
-    node.state.set_map(node.state.generation + 1, node.state.lmasters)
-    node.state.membership.end_map(node.state.generation, set(node.state.lmasters))
-    for database in node.state.databases.values():
-        node.state.set_db_generation(database, node.state.generation)
-    node.database.locked.clear()
-    node.harness.advance(0.5)
-    assert node.stored() is None
-    assert not node.harness.node.components.pushes.are_under_way
-
-
-def test_a_copy_that_cannot_be_stored_after_its_wait_fails_the_update():
-    def fail(*_record):
-        raise StoreError("the file is corrupt")
-
-    node = Receiver()
-    node.database.locked.add(KEY)
-    node.push()
-    node.update()
-    node.finish(JobKind.UPDATE)
-    node.harness.records.store_copy = fail
-    assert [each.status for each in of_kind(node.harness.advance(0.5), ReplyToNode)] == [-1]
+def test_a_push_to_a_persistent_database_is_refused():
+    harness = Harness()
+    pushed = PushRecord(1, harness.attach("p.tdb", Control.DB_ATTACH_PERSISTENT), RecordHeader(), b"k", b"v")
+    assert "not volatile" in harness.ask(Control.PUSH_RECORD, pushed.pack()).error

@@ -18,7 +18,6 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import attach, read_all, replace_records
 from ctdbpy.client.nodes import Cluster as Nodes
 from ctdbpy.client.records import push_record
-from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag, NodeFlag
@@ -253,30 +252,24 @@ def test_a_pushed_copy_that_arrives_late_does_not_replace_a_newer_one(pair: list
                 generation = owner.ask(Control.GETVNNMAP).generation
                 header = RecordHeader(rsn, first.pnn)
                 pushed = PushRecord(generation=generation, db_id=db_id, header=header, key=b"k", value=value)
-                owner.ask(Control.PUSH_RECORD, pushed, destnode=second.pnn)
+                owner.control(Control.PUSH_RECORD, pushed, destnode=second.pnn)
                 stored = copies.fetch(b"k")
                 return stored and stored[RecordHeader.SIZE :]
 
-            # A copy is dropped if a recovery has just begun a new generation.
+            # A copy is refused if a recovery has just begun a new generation.
             wait_until(lambda: push(12, b"new") == b"new", "the newer copy is stored")
             assert push(10, b"old") == b"new"
 
 
-def test_after_a_transaction_all_records_pushed_before_it_are_on_every_node(
-    pair: list[Daemon],
-) -> None:
-    """smbd needs this for persistent handles: their owner may die once the transaction has succeeded."""
+def test_a_pushed_record_is_on_every_node_when_the_push_returns(pair: list[Daemon]) -> None:
     first, second = pair
     with first.connect() as connection, second.connect() as other:
         volatile = attach(connection, "handles.tdb", DbFlag(0))
-        persistent = attach(connection, "kept.tdb", DbFlag.PERSISTENT)
         _db_id, path, flags = other.attach("handles.tdb")
         with Tdb.open(path, flags=flags, open_flags=os.O_RDWR) as copies:
             for number in range(50):
                 key = b"handle %d" % number
                 push_record(connection, volatile, key, b"open")
-                with Transaction(connection, persistent) as transaction:
-                    transaction.store(key, b"open")
                 stored = copies.fetch(key)
                 assert stored is not None, f"record {number} is not on the other node"
                 assert stored[RecordHeader.SIZE :] == b"open"

@@ -342,3 +342,11 @@ def test_errors_become_an_errno() -> None:
     assert status_of(RecordRefused("x")) == errno.EEXIST
     assert status_of(StoreError("x")) == errno.EIO
     assert status_of(ProtocolError("x")) == errno.EPROTO
+
+
+def test_a_pruned_record_may_start_again_with_rsn_1():
+    tdb = Tdb.in_memory()
+    for rsn, value in ((5, b"open"), (6, b""), (1, b""), (1, b"again")):
+        buffer = RecBuffer(1, (RecData.of(b"k", RecordHeader(rsn), value),)).pack()
+        bulk.update_records(tdb, buffer, db_id=1, prunes=True)
+        assert tdb.fetch(b"k") == (RecordHeader(rsn).pack() + value if value else None)

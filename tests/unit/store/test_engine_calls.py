@@ -507,3 +507,16 @@ def test_only_an_unchanged_empty_record_is_deleted() -> None:
     engine.tdb(DB).store(b"key", header)
     assert engine.delete_if_unchanged(DB, key, header)
     assert engine.tdb(DB).fetch(b"key") is None
+
+
+def test_a_deferred_call_is_executed_only_when_its_client_is_resumed():
+    engine = single()
+    client = engine.add_client()
+    engine.set_frozen(DB, True)
+    engine.feed_client(client, call(b"k"))
+    engine.defer_calls(client)
+    assert engine.awaits_call(client)
+    engine.set_frozen(DB, False)
+    assert not engine.awaits_call(client) and not engine.take_client(client)
+    engine.resume_calls(client)
+    assert [each.status for each in decoded(engine.take_client(client))] == [0]

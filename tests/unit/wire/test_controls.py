@@ -129,9 +129,9 @@ def test_our_own_numbers_are_far_from_upstreams() -> None:
 
 def test_unused_numbers_are_unknown() -> None:
     unused = {2, 12, 28, 38, 39, 40, 41, 68, 73, 92, 93, 94, 95, 106}
-    assert set(range(163)) - {int(control) for control in Control} == unused
-    assert all(control < 163 for control in Control if not control.is_own)
-    for opcode in (*unused, 163, OWN_CONTROLS, 2**32 - 1):
+    assert set(range(164)) - {int(control) for control in Control} == unused
+    assert all(control < 164 for control in Control if not control.is_own)
+    for opcode in (*unused, 164, OWN_CONTROLS, 2**32 - 1):
         with pytest.raises(ProtocolError, match=str(opcode)):
             decode_request(opcode, b"")
         with pytest.raises(ProtocolError, match=str(opcode)):
@@ -182,7 +182,7 @@ def test_sizes_are_checked_only_where_upstream_checks_them() -> None:
         *("SETVNNMAP", "DB_ATTACH", "DB_ATTACH_PERSISTENT", "DB_ATTACH_REPLICATED", "TRAVERSE_DATA"),
         *("SET_TUNABLE", "GET_TUNABLE", "SET_TCP_TICKLE_LIST", "UPDATE_RECORD", "SEND_GRATUITOUS_ARP"),
         *("TRY_DELETE_RECORDS", "ADD_PUBLIC_IP", "DEL_PUBLIC_IP", "REGISTER_NOTIFY", "TRANS3_COMMIT"),
-        *("SCHEDULE_FOR_DELETION", "VACUUM_FETCH", "ECHO_DATA", "PUSH_RECORD"),
+        *("SCHEDULE_FOR_DELETION", "VACUUM_FETCH", "ECHO_DATA", "PUSH_RECORD", "PUSH_RECORD_STORE"),
         *("GET_SCRIPTS", "SET_HISTORY", "DISMISS_KEPT_COPIES"),
     }
     for name in ("GETVNNMAP", "SHUTDOWN", "REGISTER_SRVID"):
