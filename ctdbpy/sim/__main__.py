@@ -7,6 +7,7 @@ import argparse
 import gc
 import sys
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import partial
 from multiprocessing import get_context
 from pathlib import Path
@@ -59,6 +60,7 @@ def main() -> int:
         "--everyday", action="store_true", help="settings and versions change, cables flap, nodes join broken"
     )
     parser.add_argument("--nesting", action="store_true", help="programs hold one record and need others")
+    parser.add_argument("--pushes", action="store_true", help="programs push records; also with --mixed")
     parser.add_argument(
         "--mixed", action="store_true", help="as --everyday, and the seed decides all options but --faults"
     )
@@ -97,6 +99,7 @@ def main() -> int:
     )
     if options.mixed:
         wanted = [runs.mixed(each.seed, each.faults) for each in wanted]
+    wanted = [replace(each, pushes=options.pushes) for each in wanted]
     if options.trace:
         return _report(_show(map(partial(runs.one, with_trace=True), wanted), len(wanted)))
     return _report(_show(_many(wanted, options.jobs), len(wanted)))

@@ -36,6 +36,7 @@ from ctdbpy.sim.nesting import NestingClient, NestingTransactor, NoDeadlock
 from ctdbpy.sim.network import Network
 from ctdbpy.sim.node import SimNode
 from ctdbpy.sim.power import PowerSwitch
+from ctdbpy.sim.pushes import NoLostPushes, Pusher
 from ctdbpy.sim.resizing import Administrator
 from ctdbpy.sim.services import Services
 from ctdbpy.sim.site_checkers import FreshTransactions, NeverOlder, ShutOutForGood
@@ -107,6 +108,7 @@ class Cluster:
         remote: int = 0,
         everyday: bool = False,
         nesting: bool = False,
+        pushes: bool = False,
         pause_tolerance_s: int = 0,
     ) -> None:
         """Make the machines. `boot` starts the daemons.
@@ -125,6 +127,7 @@ class Cluster:
             everyday: Settings and versions change, clocks jump, cables flap, and nodes join broken.
                 Between faults, clients work more slowly.
             nesting: Some programs hold a record of one database while they use another.
+            pushes: Some programs push records, as smbd does for persistent handles.
             is_patient: Bans and steps of recoveries may last as long as in production, see `PATIENT`.
             pause_tolerance_s: The tunable PauseTolerance.
         """
@@ -139,6 +142,7 @@ class Cluster:
             clients = next(number for limit, number in CLIENTS if nodes <= limit)
         self._clients_per_node = clients
         self._is_nesting = nesting
+        self._is_pushing = pushes
         self._programs: list[Program] = []
         self._db_id = db_id_of(DATABASE)
         self._tunables = Tunables(pause_tolerance=pause_tolerance_s)
@@ -161,6 +165,7 @@ class Cluster:
         self.lineage = self._turn.lineage
         self._rest = ComesToRest(self.history)
         self._others = OthersGoOn(self.history)
+        self.no_lost_pushes = NoLostPushes(self.history)
         self._no_deadlock = NoDeadlock(self.history, self.world)
         self.checkers: tuple[Checker, ...] = (
             *referee(self.history, self.lock, self.network),
@@ -169,6 +174,7 @@ class Cluster:
             self._rest,
             self._others,
             self._no_deadlock,
+            self.no_lost_pushes,
             ClientsAnswered(self.history, self._programs),
             NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
         )
@@ -362,6 +368,8 @@ class Cluster:
             running = [program for program in self._programs if program.node is node and program.lives]
             if self._is_nesting and not any(isinstance(program, NestingClient) for program in running):
                 self._programs.append(NestingClient(self.world, node, DATABASE, self.keys, self._changed))
+            if self._is_pushing and not any(isinstance(program, Pusher) for program in running):
+                self._programs.append(Pusher(self.world, node, self.no_lost_pushes))
             if running:
                 continue
             # One client has its own record, as smbd has for each session. It never waits for another node.

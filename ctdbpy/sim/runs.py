@@ -49,6 +49,7 @@ class Wanted:
     remote: int = 0
     everyday: bool = False
     nesting: bool = False
+    pushes: bool = False
 
     @property
     def command(self) -> str:
@@ -65,7 +66,8 @@ class Wanted:
         odd_locks = f" --{'' if self.odd_locks else 'no-'}odd-locks"
         everyday = " --everyday" if self.everyday else ""
         nesting = " --nesting" if self.nesting else ""
-        kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}{bad}{remote}{everyday}{nesting}"
+        pushes = " --pushes" if self.pushes else ""
+        kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}{bad}{remote}{everyday}{nesting}{pushes}"
         return f"python -m ctdbpy.sim {chosen}{addresses}{kinds} --trace"
 
 
@@ -177,6 +179,7 @@ def one(wanted: Wanted, *, with_trace: bool = False) -> Result:
         remote=wanted.remote,
         everyday=wanted.everyday,
         nesting=wanted.nesting,
+        pushes=wanted.pushes,
     )
     failure = ""
     try:
@@ -209,6 +212,7 @@ def run(
     bad: str = "",
     remote: int = 0,
     nesting: bool = False,
+    pushes: bool = False,
 ) -> Cluster:
     """Do one whole run, with `only` these faults, or with one `bad` node.
 
@@ -227,6 +231,7 @@ def run(
         is_patient=bool(bad),
         remote=remote,
         nesting=nesting,
+        pushes=pushes,
     )
     cluster.boot()
     if bad:

@@ -41,6 +41,7 @@ from ctdbpy.core.membership.serve_lease import ServeLease
 from ctdbpy.core.policies import Policy
 from ctdbpy.core.quorum import Agreement
 from ctdbpy.core.records.commits import Commits
+from ctdbpy.core.records.freezes import Freezes
 from ctdbpy.core.records.serving import Serving
 from ctdbpy.core.requests import OK, Reply
 from ctdbpy.core.state import Client as CoreClient
@@ -51,6 +52,7 @@ from ctdbpy.sim.guards import SimGuard
 from ctdbpy.sim.hosts import SimHost
 from ctdbpy.sim.jobs import MemoryWorkers
 from ctdbpy.sim.power import PowerSwitch
+from ctdbpy.sim.pushes import HANDLES
 from ctdbpy.sim.records import MemoryRecords
 from ctdbpy.store import sessions
 from ctdbpy.store.bulk import pull
@@ -199,6 +201,28 @@ def calls_wait_for_the_whole_recovery(patch: pytest.MonkeyPatch) -> None:
 
 def commits_wait_for_the_whole_recovery(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(NodeProfiles, "has_feature", lambda _self, _pnn, _feature: False)
+
+
+def push_leaves_out_a_node(patch: pytest.MonkeyPatch) -> None:
+    def set_push_targets(self: MemoryRecords, pnns: tuple[int, ...], older: tuple[int, ...]) -> None:
+        super(MemoryRecords, self).set_push_targets(pnns[1:], older)
+
+    patch.setattr(MemoryRecords, "set_push_targets", set_push_targets)
+
+
+def recovery_ignores_copies(patch: pytest.MonkeyPatch) -> None:
+    """Of the pushers' database, a node brings only the records that it owns into a recovery."""
+    freeze = Freezes.freeze
+
+    def drop_copies(self, database):
+        if database.name == HANDLES:
+            tdb = self._state.records.tdb(database.db_id)
+            for key, record in list(tdb.traverse()):
+                if RecordHeader.unpack(record).dmaster != self._state.pnn:
+                    tdb.delete(key)
+        return freeze(self, database)
+
+    patch.setattr(Freezes, "freeze", drop_copies)
 
 
 def ban_never_ends(patch: pytest.MonkeyPatch) -> None:

@@ -51,6 +51,7 @@ class Mutant:
     bad: str = ""
     remote: int = 0
     nesting: bool = False
+    pushes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +88,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     odd_locks=mutant.odd_locks,
                     bad=mutant.bad,
                     nesting=mutant.nesting,
+                    pushes=mutant.pushes,
                 )
             except Violation as violation:
                 noticed = Verdict(mutant, violation.checker, seed, str(violation))
@@ -114,6 +116,10 @@ TABLE: tuple[Mutant, ...] = (
         "a push says stored, and stores nothing", mistakes.push_stores_nothing, ("NoLostWrites", "OneDmaster")
     ),
     Mutant("stale copies count", mistakes.stale_copies_count, ("NoLostWrites",), _OUT_AND_DEAD),
+    Mutant("a push leaves out a node", mistakes.push_leaves_out_a_node, ("NoLostPushes",), pushes=True),
+    Mutant(
+        "a recovery ignores pushed copies", mistakes.recovery_ignores_copies, ("NoLostPushes",), pushes=True
+    ),
     Mutant("an answer is lost", mistakes.answer_is_lost, ("ClientsAnswered",), ("recover",)),
     *(
         Mutant(patch.__name__.replace("_", " "), patch, ("NoDeadlock",), ("slow",), nesting=True)

@@ -138,6 +138,13 @@ def test_programs_that_hold_one_record_and_need_another_go_on(nodes: int, remote
         _replay(runs.Wanted(seed, nodes, fencing=seed % 2 == 0, remote=remote, nesting=True))
 
 
+@pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
+def test_no_acknowledged_push_or_commit_of_handles_is_lost(nodes, remote, share, monkeypatch):
+    monkeypatch.setattr("ctdbpy.core.records.pushes._BACKUP_SUFFIX", ".tdb")
+    for seed in range(9500, 9500 + max(4, SEEDS // 5))[share]:
+        _replay(runs.Wanted(seed, nodes, remote=remote, pushes=True))
+
+
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_clusters_with_watchdogs_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(7000, 7000 + max(4, SEEDS // 5))[share]:
