@@ -15,6 +15,7 @@ from ctdbpy.core.failover.connections import Connections
 from ctdbpy.core.failover.homes import Homes
 from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.takeovers import Takeovers
+from ctdbpy.core.failover.witness import Witness
 from ctdbpy.core.fencing.checks import FenceChecks
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.shared_disk import SharedDisk
@@ -140,6 +141,7 @@ class Components:
         self.connections = Connections(state, self.routing, self.addresses.table)
         self.placement_reasons = PlacementReasons(state)
         self.trials = Trials(state, self.runner, self.configuration, self.reload_nodes, self._put_back)
+        self.witness = Witness(state, self.runner, self.routing)
         self.homes = Homes(state, self.runner)
         self.takeovers = Takeovers(
             state,

@@ -206,7 +206,7 @@ class Node:
                 self._client_gone(client_id)
             case ClientControlArrived(client_id, control):
                 client = self.state.clients.get(client_id)
-                if client is not None:
+                if client is not None and not components.witness.defers(client, control):
                     components.self_reports.explain(client, control)
                     components.routing.client_control(client, control)
                 return control.opcode in QUIET

@@ -65,6 +65,7 @@ class Routing:
         wants_reply = not control.flags & _NOREPLY
         destnode = state.pnn if control.destnode == CURRENT_NODE else control.destnode
         asker = ClientAsker(client.client_id, control.reqid) if wants_reply else None
+        client.unanswered += wants_reply
         if destnode in BROADCASTS:
             if wants_reply:
                 self.answer(asker, refuse("cannot broadcast a control that wants a reply"))
@@ -142,7 +143,8 @@ class Routing:
         """Deliver the answer to a control."""
         match asker:
             case ClientAsker(client_id, reqid):
-                if client_id in self._state.clients:
+                if client := self._state.clients.get(client_id):
+                    client.unanswered -= 1
                     self._state.emit(ReplyToClient(client_id, reqid, reply.status, reply.data, reply.error))
             case NodeAsker(pnn, reqid):
                 self._state.emit(ReplyToNode(pnn, reqid, reply.status, reply.data, reply.error))

@@ -17,7 +17,7 @@ from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import ControlFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.names import why_not_interface
-from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_START_IPREALLOCATE
+from ctdbpy.wire.srvids import SRVID_START_IPREALLOCATE
 from ctdbpy.wire.structures import AddrInfo, Connection, Iface, PublicIp, SockAddr, TickleList
 
 #: The status of upstream's daemons for tickles of an unknown public address, and for a failed reload.
@@ -181,7 +181,7 @@ async def _reallocated(components: Components, _request: Request, _value: None) 
     """
     problem = await components.addresses.scripts_problem()
     result = await components.events.run("ipreallocated")
-    components.state.send_message(components.state.pnn, SRVID_IPREALLOCATED, b"")
+    components.witness.announce()
     if not result.is_good:
         return refuse("; ".join(each for each in (problem, result.text) if each))
     if problem:
