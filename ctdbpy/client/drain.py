@@ -5,9 +5,10 @@
         drain(connection, 2, on_progress=lambda progress: print(progress.text))
         resume(connection, 2)
 
-The connection may be to any node of the cluster. First the node is disabled. When its addresses and clients
-have gone, a recovery copies the records that the clients changed there to the other nodes. Then the node is
-stopped and no longer disabled, so `ctdb continue` is enough to bring it back.
+The connection may be to any node of the cluster. First the clients of Samba's witness service are told to
+move, and the node is disabled. When its addresses and clients have gone, a recovery copies the records that
+the clients changed there to the other nodes. Then the node is stopped and no longer disabled, so
+`ctdb continue` is enough to bring it back.
 """
 
 from __future__ import annotations
@@ -17,9 +18,11 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import count
 from typing import Final
 
+from ctdbpy.client import witness
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
@@ -43,6 +46,8 @@ CLIENTS_LIMIT_S: Final = 60.0
 STEP_LIMIT_S: Final = 30.0
 #: Interval for repeating a request. A daemon loses requests that it forwards before it has links to others.
 _REPEAT_S: Final = 3.0
+#: A client that has moved ends its registration. Samba ends it 5 s after the notice in any case.
+_WITNESS_LIMIT_S: Final = 10.0
 _NAMES_MAX: Final = 5
 #: No node has this number of connections. A node that is asked with it answers at once.
 _UNKNOWN: Final = 0xFFFFFFFF
@@ -69,6 +74,7 @@ class Progress:
     left: int = 0
 
 
+_Address = IPv4Address | IPv6Address
 _OnProgress = Callable[[Progress], None]
 
 
@@ -118,6 +124,7 @@ class Drain:
             self._say(Step.DONE, f"node {self._pnn} is out of service already")
             return
         self._check_others(force=force)
+        self._move_witness_clients()
         was_disabled = bool(node.flags & NodeFlag.PERMANENTLY_DISABLED)
         if not was_disabled:
             self._ask(Control.DISABLE_NODE)
@@ -160,6 +167,27 @@ class Drain:
                 "use --force to drain it anyway"
             )
         self._say(Step.CHECKED, f"node {self._pnn} serves {len(here)} addresses", len(here))
+
+    def _move_witness_clients(self) -> None:
+        """Let the clients of Samba's witness service change to other nodes, while their connections work."""
+        if not witness.is_in_use(self._connection):
+            return
+        here = self._addresses()
+        others = [ip_address(each) for each in self._served() - here]
+        told: set[str] = set()
+        try:
+            for address in sorted(here):
+                if (target := _nearest(ip_address(address), others)) is not None:
+                    told |= witness.move_clients(address, str(target))
+            if told:
+                self._say(Step.CLIENTS, f"{len(told)} witness clients are told to use other nodes", len(told))
+            until_s, known = time.monotonic() + _WITNESS_LIMIT_S, _UNKNOWN
+            while told and told & witness.registrations(here) and time.monotonic() < until_s:
+                # The node answers when a client has left, or after a second.
+                if (served := self._connections(known)) is None or not (known := served.count):
+                    break
+        except ClientError as error:
+            self._say(Step.CLIENTS, f"witness clients are not moved first: {error}")
 
     def _move_addresses(self, *, force: bool) -> None:
         """Ask for takeover runs until the node has no addresses. A run that fails is repeated."""
@@ -304,6 +332,12 @@ class Drain:
 
     def _say(self, step: Step, text: str, left: int = 0) -> None:
         self._on_progress(Progress(step, text, left))
+
+
+def _nearest(address: _Address, others: list[_Address]) -> _Address | None:
+    """The address with the longest common prefix, which the same clients most likely reach."""
+    alike = [each for each in others if each.version == address.version]
+    return min(alike, key=lambda each: int(each) ^ int(address), default=None)
 
 
 def _some(names: list[str]) -> str:

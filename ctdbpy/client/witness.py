@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The clients that have registered with Samba's witness service, by `net witness` (Samba 4.20 and later)."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import Collection
+from typing import Final
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import db_id_of
+
+_DATABASE: Final = "rpcd_witness_registration.tdb"
+_TIMEOUT_S: Final = 20.0
+
+
+def is_in_use(connection: Connection) -> bool:
+    """True if a client has used the witness service since the cluster started."""
+    return connection.control(Control.GET_DBNAME, db_id_of(_DATABASE)).status == 0
+
+
+def move_clients(address: str, target: str) -> set[str]:
+    """Tell the clients of an address to use another. Returns their registrations. Raises ClientError."""
+    return _net("client-move", [address], f"--witness-new-ip={target}")
+
+
+def registrations(addresses: Collection[str]) -> set[str]:
+    """The registrations of the clients of these public addresses. Raises ClientError."""
+    return _net("list", addresses)
+
+
+def _net(verb: str, addresses: Collection[str], *options: str) -> set[str]:
+    pattern = "|".join(map(re.escape, addresses))
+    argv = ["net", "witness", verb, "--json", f"--witness-ip-address=^({pattern})$", *options]
+    try:
+        done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_TIMEOUT_S)
+        if done.returncode == 0:
+            return set(json.loads(done.stdout)["registrations"])
+        reason = " ".join((done.stderr or done.stdout).decode(errors="replace").split())
+    except (OSError, subprocess.TimeoutExpired, ValueError, KeyError) as error:
+        reason = str(error)
+    raise ClientError(f"cannot run 'net witness {verb}': {reason}")
