@@ -178,6 +178,11 @@ def start_ticks(pid: int) -> int:
     return int(_status(pid)[19])
 
 
+def has_unit(daemon: Daemon) -> bool:
+    """Whether one of its systemd units is installed."""
+    return _is_installed(_unit(daemon))
+
+
 def supervision_file(event: Event, daemon: Daemon) -> Path:
     """The note of supervisor.py about a daemon. Without it the daemon is not restarted."""
     return event.state / "supervised" / daemon.process
@@ -287,10 +292,11 @@ def _unit(daemon: Daemon) -> str:
 
     If none is, the first one, so that systemd reports it.
     """
-    for name in daemon.units:
-        if any(os.path.exists(f"{directory}/{name}.service") for directory in _UNIT_DIRECTORIES):
-            return name
-    return daemon.units[0]
+    return next(filter(_is_installed, daemon.units), daemon.units[0])
+
+
+def _is_installed(unit: str) -> bool:
+    return any(os.path.exists(f"{directory}/{unit}.service") for directory in _UNIT_DIRECTORIES)
 
 
 def _is_of(pid: str, name: str) -> bool:
