@@ -68,7 +68,8 @@ def check_host(paths: Paths, file: Path | None) -> list[Finding]:
     findings += _of_scripts(paths, file)
     if file is None:
         findings += map(error, _key_problems(paths))
-        findings += map(warning, _said_by_scripts(paths))
+        for script in ("50.samba", "60.nfs"):
+            findings += map(warning, _said_by_script(paths, script))
         findings += map(warning, _put_aside(configuration.paths.persistent))
         findings += check_ocfs2(configuration.nodes)
         findings += fence_deciders(configuration.fences, pacemaker_decides())[0]
@@ -194,9 +195,9 @@ def _put_aside(directory: Path) -> Iterator[str]:
         )
 
 
-def _said_by_scripts(paths: Paths) -> list[str]:
-    """Ask the event script 60.nfs to check its configuration. Older scripts do not know `check`."""
-    script = paths.event_scripts / "60.nfs.script"
+def _said_by_script(paths: Paths, name: str) -> list[str]:
+    """Ask an event script to check its configuration. Older scripts do not know `check`."""
+    script = paths.event_scripts / f"{name}.script"
     if not os.access(script, os.X_OK):
         return []
     try:
@@ -210,7 +211,7 @@ def _said_by_scripts(paths: Paths) -> list[str]:
         )
     except (OSError, subprocess.TimeoutExpired) as wrong:
         return [f"cannot ask event script '{script}' about its configuration: {wrong}"]
-    return [f"60.nfs: {line}" for line in asked.stdout.splitlines()]
+    return [f"{name}: {line}" for line in asked.stdout.splitlines()]
 
 
 def load_target(paths: Paths, file: Path | None) -> Configuration:

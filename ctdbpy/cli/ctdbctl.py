@@ -35,6 +35,7 @@ _ROWS: Final = {
     "page": ("ctdbpy.cli.page", "page", "Open the web page: print a link that logs a browser in."),
     "node": ("ctdbpy.cli.node", "node", "Nodes: states, draining, roles, counters, running commands."),
     "ip": ("ctdbpy.cli.ip", "ip", "Public addresses, their interfaces and connections."),
+    "share": ("ctdbpy.cli.share", "share", "SMB shares."),
     "db": ("ctdbpy.cli.db", "db", "Databases, their records, backups and modes."),
     "script": ("ctdbpy.cli.event", "event", "Event scripts: show their results, run and enable them."),
     "tunable": ("ctdbpy.cli.tunable", "tunable", "Settings that can be changed while the daemon runs."),

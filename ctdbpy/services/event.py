@@ -16,6 +16,7 @@ from ctdbpy.errors import CheckError
 SERVICES: Final[dict[str, str]] = {
     "backup": "ctdbpy.services.backup",
     "database": "ctdbpy.services.database",
+    "continuous": "ctdbpy.services.continuous",
     "dcerpcd": "ctdbpy.services.dcerpcd",
     "functions": "ctdbpy.services.functions",
     "iscsi": "ctdbpy.services.iscsi.events",

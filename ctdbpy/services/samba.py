@@ -3,12 +3,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services import addresses, checks, managers, shares, smb_probe, supervisor, tool
+from ctdbpy.services import addresses, checks, managers, shares, smb_probe, state, supervisor, tool
 from ctdbpy.services.event import Event
 from ctdbpy.services.managers import Daemon
 from ctdbpy.services.samba_configuration import KeptConfiguration, SambaConfiguration
@@ -22,8 +23,7 @@ _NETBIOS_PORT: Final = 139
 
 def run(event: Event) -> None:
     """Handle an event. Raises ServiceError with what is wrong."""
-    name = event.text("CTDB_SERVICE_SMB")
-    smbd = replace(_SMBD, units=(name,)) if name else _SMBD
+    smbd = _smbd(event)
     match event.name:
         case "startup":
             _kept(event).forget()
@@ -31,6 +31,11 @@ def run(event: Event) -> None:
             shares.before_start(event, _sharing(event, smbd))
             # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
             managers.restart(event, smbd)
+            with suppress(CheckError):
+                used = _kept(event).load() or SambaConfiguration.parse("")
+                state.write(
+                    _persistent_handles_note(event), used.value("global", "persistent handles") == "yes"
+                )
         case "shutdown":
             managers.stop(event, smbd)
         case "reload":
@@ -44,6 +49,25 @@ def run(event: Event) -> None:
             shares.watch_mounts(event, _sharing(event, smbd))
         case _:
             pass  # other events do not concern it
+
+
+def reconfigure(event: Event, *, needs_persistent_handles: bool) -> None:
+    """Have smbd use a changed configuration, if it runs. Raises ServiceError."""
+    restarts = needs_persistent_handles and not state.read(_persistent_handles_note(event))
+    if managers.is_running(event, _smbd(event)):
+        # A health check waits for this lock, so it does not meet the restart.
+        with checks.locked(event.keep("monitor") / "samba"):
+            run(replace(event, name="startup" if restarts else "reload"))
+
+
+def _persistent_handles_note(event: Event) -> Path:
+    """Whether smbd is known to have started with `persistent handles`, which a reload cannot turn on."""
+    return event.keep("samba") / "persistent-handles"
+
+
+def _smbd(event: Event) -> Daemon:
+    name = event.text("CTDB_SERVICE_SMB")
+    return replace(_SMBD, units=(name,)) if name else _SMBD
 
 
 def _write_interfaces(event: Event) -> None:

@@ -91,6 +91,10 @@ class SambaConfiguration:
                 found.append(Share(directory, is_open or bool(self._option(options, "write list"))))
         return list(dict.fromkeys(found))
 
+    def value(self, section: str, name: str) -> str:
+        """A parameter's value in a section, in lower case. Empty if Samba does not know it."""
+        return self._option(self.sections.get(section, {}), name).lower()
+
     def _option(self, share: Mapping[str, str], name: str) -> str:
         return share.get(name, self.sections["global"].get(name, ""))
 

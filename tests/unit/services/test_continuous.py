@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""50.samba sets up continuously available shares, and says what one lacks."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from tests.unit.services.stage import Stage
+
+SMB_CONF = "[global]\n[Machines]\npath = /srv/machines\nposix locking = yes"
+
+
+@pytest.fixture
+def stage(tmp_path):
+    """This machine's testparm, on an smb.conf of the test. smbd does not run."""
+    stage = Stage(tmp_path)
+    (tmp_path / "smb.conf").write_text(SMB_CONF)
+    stage.stub("testparm", f'exec {shutil.which("testparm")} "$@" {tmp_path}/smb.conf')
+    stage.stub("smbd", f"echo '   CONFIGFILE: {tmp_path}/smb.conf'")
+    stage.stub("net")
+    stage.stub("systemctl", "exit 3")
+    return stage
+
+
+def run(stage, *words):
+    return stage.run("50.samba", *words, CTDB_SERVICE_MANAGER="systemd")
+
+
+def enable(stage, script):
+    (stage.base / "events/legacy").mkdir(parents=True, exist_ok=True)
+    (stage.base / f"events/legacy/{script}.script").touch(0o755)
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_smb_conf_keeps_its_text_and_gets_one_include(stage, newline):
+    before = SMB_CONF.replace("\n", newline).encode()
+    (stage.home / "smb.conf").write_bytes(before)
+    for _ in range(2):
+        assert run(stage, "continuous", "on", "machines")[0] == 0
+    after = (stage.home / "smb.conf").read_bytes()
+    assert after.startswith(before) and after.count(b"include") == 1
+    assert "posix locking = No" in (stage.state / "samba/smb.conf").read_text().partition("[Machines]")[2]
+
+
+def test_a_share_and_a_global_setting_may_be_added_behind_the_include(stage):
+    run(stage, "continuous", "on", "machines")
+    with (stage.home / "smb.conf").open("a") as file:
+        file.write("workgroup = LATER\n[later]\npath = /srv/later\n")
+    assert run(stage, "continuous", "on", "later")[0] == 0
+    shown = (stage.state / "samba/smb.conf").read_text()
+    assert "workgroup = LATER" in shown and "available = No" not in shown
+
+
+def test_settings_without_effect_are_undone(stage):
+    stage.stub("testparm", f"echo '{SMB_CONF}'")
+    status, said = run(stage, "continuous", "on", "machines")
+    assert status == 1 and "overrides" in said
+    assert [each.read_text() for each in stage.home.glob("*.conf")] == [SMB_CONF]
+
+
+def test_the_check_is_silent_while_the_registry_cannot_be_read(stage):
+    stage.stub("testparm", "exit 1")
+    assert run(stage, "check") == (0, "")
+
+
+@pytest.mark.parametrize("name", ["other", "global"])
+def test_an_unknown_share_is_refused(stage, name):
+    assert run(stage, "continuous", "on", name) == (1, f"Samba has no share '{name}'\n")
+
+
+@pytest.mark.parametrize(("export", "status"), [("/srv", 1), ("/srv/machines/a", 1), ("/srv/machines2", 0)])
+def test_a_share_whose_files_nfs_exports_is_refused(stage, export, status):
+    enable(stage, "60.nfs")
+    (stage.base / "exports").write_text(f"{export} *(rw)\n")
+    assert run(stage, "continuous", "try", "machines")[0] == status
+    assert (stage.home / "smb.conf").read_text() == SMB_CONF
+
+
+def test_the_check_names_what_a_share_that_was_set_up_by_hand_lacks(stage):
+    shown = (
+        "persistent handles = No\nrpc start on demand helpers = No\ndurable handles = Yes\n"
+        "kernel oplocks = No\nkernel share modes = No\nposix locking = Yes\n"
+        "[plain]\n[machines]\ncontinuous availability = Yes"
+    )
+    stage.stub("testparm", f"echo '{shown}'")
+    (line,) = run(stage, "check")[1].splitlines()
+    assert "'machines' needs 'persistent handles = yes', 'posix locking = no', the event script 47" in line
+
+
+def test_the_check_says_that_an_older_samba_ignores_the_setting(stage):
+    assert run(stage, "check") == (0, "")
+    stage.stub("testparm", "echo 'Unknown parameter encountered: \"Continuous Availability\"' >&2")
+    assert "need Samba 4.25" in run(stage, "check")[1]
