@@ -16,7 +16,6 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 from statistics import median, quantiles
 
-from benchmarks import smb_packets as smb
 from benchmarks.questions import RECORD_BYTES, Figures, percentile, waits_of
 from benchmarks.report import Bound, Table, Target, machine
 from benchmarks.side import Node
@@ -31,6 +30,7 @@ from benchmarks.site_stage import (
     site_stage,
 )
 from ctdbpy.errors import LabError
+from ctdbpy.lab import smb
 
 ALONE = "one site"
 #: The mean round trip: each way adds half of the jitter.

@@ -10,12 +10,12 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from benchmarks import smb_packets as smb
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import attach, open_file
 from ctdbpy.client.records import locked
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, LabError
+from ctdbpy.lab import smb
 from ctdbpy.wire.constants import DbFlag
 
 PAUSE_S = 0.005

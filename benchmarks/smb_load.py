@@ -17,9 +17,9 @@ import time
 from collections.abc import Callable, Generator, Sequence
 from typing import Any
 
-from benchmarks import smb_packets as smb
-from benchmarks.smb_packets import Answer, Connection, Request
 from ctdbpy.errors import LabError
+from ctdbpy.lab import smb
+from ctdbpy.lab.smb import Answer, Connection, Request
 
 SHARE = "share"
 #: What the directories of this work have in them, made by `prepare`.

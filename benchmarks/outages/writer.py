@@ -23,8 +23,8 @@ from typing import Final
 
 from impacket import nt_errors
 
-from benchmarks import smb_packets as smb
 from benchmarks.blocks import BLOCK_BYTES, block
+from ctdbpy.lab import smb
 
 _PAUSE_S: Final = 0.2
 # A node that has just got the address may have missed the first SYN. The kernel repeats that after a second.

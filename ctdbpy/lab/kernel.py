@@ -48,6 +48,11 @@ def unshare(flags: int) -> None:
     )
 
 
+def enter_network(namespace: int) -> None:
+    """Move the calling thread into the network namespace with this file descriptor."""
+    _check(_libc.setns(namespace, CLONE_NEWNET), "enter a network namespace", "setns")
+
+
 def mount(source: str, target: str, fstype: str = "none", flags: int = 0, options: str = "") -> None:
     """Mount `source` on `target` as mount(2) does."""
     result = _libc.mount(source.encode(), target.encode(), fstype.encode(), flags, options.encode())

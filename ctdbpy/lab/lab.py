@@ -14,17 +14,21 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import asdict
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Any
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import places
+from ctdbpy.lab import kernel, places
 from ctdbpy.lab.places import ClusterMount, Layout, Place
 
 _BUILD_LIMIT_S = 60.0
+_SEND_NETWORK = (
+    "import os, socket; socket.send_fds(socket.socket(fileno=0), [b'.'], [os.open('/proc/self/ns/net', 0)])"
+)
 _DEED_LIMIT_S = 40.0
 DAEMON_LOG = "/var/log/ctdb/log.ctdb"
 _NOTED_LINES = 40
@@ -316,6 +320,21 @@ class Lab:
                 if time.monotonic() >= deadline_s:
                     raise
             time.sleep(_REPEAT_S)
+
+    @contextmanager
+    def network(self, host: str) -> Iterator[None]:
+        """Within the block, new sockets and threads of the calling thread are in a host's network."""
+        ours, theirs = socket.socketpair()
+        with ours, open(theirs.detach(), "r+b", buffering=0) as line:
+            ours.settimeout(_DEED_LIMIT_S)
+            with closing(self.connect(host, [sys.executable, "-Sc", _SEND_NETWORK], (line, line, line))):
+                (namespace,) = socket.recv_fds(ours, 1, 1)[1]
+        with open(namespace, "rb"), open("/proc/thread-self/ns/net", "rb") as before:
+            kernel.enter_network(namespace)
+            try:
+                yield
+            finally:
+                kernel.enter_network(before.fileno())
 
     def path(self, host: str, inside: str) -> Path:
         """Return where a host's own file (`inside`: /etc/…, /run/…, /cluster/…) is seen from outside."""

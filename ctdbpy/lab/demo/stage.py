@@ -37,11 +37,13 @@ class Stage(ABC):
     quorum: str
     #: No client may wait longer in a failover. None where that time is the file system's.
     wait_max_s: float | None = None
+    #: The share is continuously available.
+    is_continuous = False
 
     def __init__(self, cluster: Cluster, user: str) -> None:
         self.lab = cluster.lab
         self.cluster = cluster
-        self._user = user
+        self.user = user
         self._programs: list[Program] = []
 
     @property
@@ -71,7 +73,7 @@ class Stage(ABC):
 
     def client(self, name: str, *arguments: str) -> Program:
         """Start a program of the client host."""
-        program = Program(self.lab, "c0", _CLIENT, ("--user", self._user, *arguments), name)
+        program = Program(self.lab, "c0", _CLIENT, ("--user", self.user, *arguments), name)
         self._programs.append(program)
         return program
 
@@ -115,7 +117,10 @@ class StackStage(Stage):
     quorum = "a majority has chosen it, and the cluster lock is on the file system"
 
     def __init__(self, spec: StackSpec, name: str, *, stays_up: bool) -> None:
-        self._stack = Stack(spec, "ctdbpy", name=name, stays_up=stays_up, share=SHARE)
+        self.is_continuous = spec.has_persistent_handles
+        self._stack = Stack(
+            spec, "ctdbpy", name=name, stays_up=stays_up, share=SHARE, continuous=self.is_continuous
+        )
         super().__init__(self._stack.cluster, self._stack.user)
         self.title = f"{spec}; clients log in as {self._stack.user}"
 

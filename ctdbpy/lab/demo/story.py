@@ -4,15 +4,19 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final
 
 from impacket import nt_errors
 
+from ctdbpy.lab import smb
 from ctdbpy.lab.demo import voicemail
+from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.programs import Program
 from ctdbpy.lab.demo.screen import Screen
 from ctdbpy.lab.demo.stage import ADDRESSES, Stage
+from ctdbpy.lab.handles import HandleClient
 from ctdbpy.lab.waiting import wait_until
 
 _COPY_LIMIT_S: Final = 900.0
@@ -65,6 +69,11 @@ def play(stage: Stage, screen: Screen, mailboxes: int) -> Result:
         f"{victim} back, healthy, with an address", f"{time.monotonic() - began_s:.1f} s after its power"
     )
     _say_where(stage, screen)
+
+    if stage.is_continuous:
+        screen.step("An open, locked file lives through a power loss (SMB3 Transparent Failover)")
+        with stage.lab.network("c0"):
+            _show_transparent_failover(stage, screen, result)
     return result
 
 
@@ -187,6 +196,36 @@ def _verify(stage: Stage, screen: Screen, result: Result, mailboxes: int, files:
         screen.say(line)
     screen.say(f"{files:,} files compared twice")
     result.add("files of the store with another checksum", f"{len(wrong)} of {files:,}", not wrong)
+
+
+def _show_transparent_failover(stage: Stage, screen: Screen, result: Result) -> None:
+    victim = stage.holders("n0")[ADDRESSES[0]]
+    with (
+        closing(HandleClient(ADDRESSES[0], SHARE, stage.user)) as holder,
+        closing(HandleClient(ADDRESSES[1], SHARE, stage.user)) as rival,
+    ):
+        handle = holder.open("ledger.db", sharing=0)
+        holder.lock(handle)
+        screen.say(f"through {victim}: 'ledger.db' is open exclusively, and locked; {victim} loses its power")
+        began_s = time.monotonic()
+        stage.lab.power_off(victim)
+        holder.wait_for_reset()
+        holder.reconnect()
+        try:
+            rival.open(handle.name)
+            refusal = ""
+        except smb.Refused as error:
+            refusal = str(error)
+        screen.say(f"another client asks for the file: {refusal or 'it has got it'}")
+        holder.reclaim(handle)
+        holder.write(handle, b"still mine")
+        wait_s = time.monotonic() - began_s
+        holder.lock(handle, smb.UNLOCK)  # This fails if the lock was lost.
+        holder.close_file(handle)
+    screen.say(f"after {wait_s:.2f} s the first client writes with the same handle, and still has its lock")
+    result.add("an open, locked file in a power loss", f"back after {wait_s:.2f} s", bool(refusal))
+    stage.boot(victim)
+    stage.wait_spread()
 
 
 def _files(program: Program) -> int:

@@ -19,6 +19,10 @@ class StackSpec:
     fs: str = "shared"
     domain: bool = False
 
+    @property
+    def has_persistent_handles(self) -> bool:
+        return tuple(map(int, self.samba.split("."))) >= (4, 25)
+
     def __str__(self) -> str:
         parts = [f"{self.nodes} nodes", f"Samba {self.samba}", FILE_SYSTEMS[self.fs].title]
         return ", ".join([*parts, "domain"] if self.domain else parts)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
@@ -25,6 +25,12 @@ NAME: Final = "nas"
 _NODES_MAX: Final = 55
 _SETTLE_TIMEOUT_S: Final = 180.0
 _COPY_TIMEOUT_S: Final = 600.0
+_CONTINUOUS: Final = {
+    "persistent handles": "yes",
+    "continuous availability": "yes",
+    "posix locking": "no",
+    "rpc start on demand helpers": "no",
+}
 
 
 class Stack:
@@ -33,7 +39,8 @@ class Stack:
     Making the object downloads and builds what is missing (`images.prepare`). As a context manager, the NAS
     serves inside the block. `flavour`, `tunables` and `fencing` are those of `Cluster`. With ctdbpyd the
     links between nodes use TLS, as after `ctdbctl cluster init`. `storage_driver`: ctdbpyd uses the one for
-    the file system.
+    the file system. `smb_options` are added to smb.conf's global section, and `packages` to the nodes.
+    `continuous`: the share is continuously available from the start, which needs Samba 4.25.
     """
 
     def __init__(
@@ -48,15 +55,21 @@ class Stack:
         tunables: Mapping[str, int] | None = None,
         fencing: bool = False,
         storage_driver: bool = False,
+        continuous: bool = False,
+        smb_options: Mapping[str, str] | None = None,
+        packages: Sequence[str] = (),
+        on_disk: bool = False,
     ) -> None:
         if not 1 <= spec.nodes <= _NODES_MAX:
             raise LabError(f"cannot build a stack of {spec.nodes} nodes: give 1 to {_NODES_MAX}")
         kind = FILE_SYSTEMS[spec.fs]
         image = images.prepare(
-            spec.samba, flavour, [*kind.packages, *(domain.PACKAGES if spec.domain else ())]
+            spec.samba, flavour, [*kind.packages, *(domain.PACKAGES if spec.domain else ()), *packages]
         )
         servers = [*kind.servers, *([domain.CONTROLLER] if spec.domain else ())]
         self.spec = spec
+        self._is_continuous = continuous
+        self._smb_options = {**(_CONTINUOUS if continuous else {}), **(smb_options or {})}
         self.share = share
         self.addresses = [f"10.78.0.{200 + number}" for number in range(spec.nodes)]
         self.lab = Lab(
@@ -64,6 +77,7 @@ class Stack:
             spec.nodes,
             clients,
             stays_up=stays_up,
+            on_disk=on_disk,
             servers=servers,
             image=str(image),
             cluster=kind.cluster,
@@ -125,6 +139,8 @@ class Stack:
             self._on_all_nodes(lambda host: self.cluster.enable_script(host, "49.winbind"))
         else:
             Samba(self.lab).add_user(USER, PASSWORD)
+        if self._is_continuous:
+            self._on_all_nodes(self._start_witness)
         self._on_all_nodes(lambda host: self.cluster.enable_script(host, "50.samba"))
         self.lab.wait_for(first, f"chown {shlex.quote(self.user)} /cluster/{self.share}")
         self.wait_serving()
@@ -161,6 +177,13 @@ class Stack:
             login = ["smbclient", f"//{address}/{self.share}", "-U", f"{self.user}%{PASSWORD}", "-c", "ls"]
             self.lab.wait_for(self.lab.nodes[0], shlex.join(login))
 
+    def _start_witness(self, host: str) -> None:
+        if self.cluster.flavour == "ctdbpy":
+            self.cluster.enable_script(host, "47.samba-dcerpcd")
+        else:
+            # Upstream's script needs a unit that Debian does not have.
+            self.lab.shell(host, "mkdir -p /run/samba; /usr/libexec/samba/samba-dcerpcd -D --libexec-rpcds")
+
     def _write_smb_conf(self) -> None:
         options = {
             "clustering": "yes",
@@ -169,6 +192,7 @@ class Stack:
             "vfs objects": "fileid",
             "fileid:algorithm": "fsname",
             **(domain.MEMBER_OPTIONS if self._domain else {}),
+            **self._smb_options,
         }
         lines = "".join(f"\t{name} = {value}\n" for name, value in options.items())
         text = f"[global]\n{lines}[{self.share}]\n\tpath = /cluster/{self.share}\n\tread only = no\n"

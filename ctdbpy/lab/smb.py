@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A connection to an SMB server, with just the requests that benchmarks need.
+"""A connection to an SMB server, with just the requests that the demo, tests and benchmarks need.
 
 It costs the client a few microseconds a request, so that measurements show the server and not the client.
 There is no signing and no encryption: the lab's servers do not ask for them.
@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
 
@@ -22,7 +22,10 @@ from ctdbpy.errors import LabError
 
 PORT = 445
 ANSWER_LIMIT_S = 60.0
-_DIALECT = 0x0210
+_SMB_2_1, _SMB_3_0_2 = 0x0210, 0x0302
+_LEASES_AND_PERSISTENT_HANDLES = 0x12
+_REPLAY = 0x20000000
+_CONTEXT = struct.Struct("<IHHHHI4s4x")
 _HEADER = struct.Struct("<4sHHIHHIIQIIQ16s")
 _CREDITS = 32
 _READ_BYTES = 1 << 17
@@ -96,11 +99,23 @@ class Answer:
         """Whether the answer to a CREATE grants a lease."""
         return self.body[2] == _LEASE
 
+    @property
+    def contexts(self) -> dict[bytes, bytes]:
+        """The create contexts in the answer to a CREATE, by name."""
+        found, at = {}, -_HEADER.size
+        (step,) = struct.unpack_from("<I", self.body, 80)
+        while step:
+            at += step
+            step, _name_at, _name_size, _reserved, offset, size, name = _CONTEXT.unpack_from(self.body, at)
+            found[name] = self.body[at + offset :][:size]
+        return found
+
 
 class Connection:
     """A user's connection to one share. A user of a domain is written with the domain and a backslash.
 
-    A client that reconnects names its `previous` session, and the server ends that one.
+    A client that reconnects names its `previous` session, and the server ends that one. With a `guid`
+    it speaks SMB 3 as that client, and otherwise SMB 2.1.
     """
 
     def __init__(
@@ -112,6 +127,7 @@ class Connection:
         *,
         connect_timeout_s: float = ANSWER_LIMIT_S,
         previous: int = 0,
+        guid: bytes = b"",
     ) -> None:
         self._socket = socket.create_connection((address, PORT), connect_timeout_s)
         self._socket.settimeout(ANSWER_LIMIT_S)
@@ -122,6 +138,7 @@ class Connection:
         self._tree = 0
         path = f"\\\\{address}\\{share}".encode("utf-16-le")
         try:
+            self._negotiate(guid)
             self._log_in(user, password, previous)
             self.ask((Command.TREE_CONNECT, struct.pack("<HHHH", 9, 0, _HEADER.size + 8, len(path)) + path))
         except BaseException:
@@ -134,7 +151,7 @@ class Connection:
     def close(self) -> None:
         self._socket.close()
 
-    def send(self, request: Request) -> int:
+    def send(self, request: Request, *, is_replay: bool = False) -> int:
         """Send a request and return its message id."""
         command, body = request
         message_id, self._next_id = self._next_id, self._next_id + 1
@@ -145,7 +162,7 @@ class Connection:
             0,
             command,
             _CREDITS,
-            0,
+            _REPLAY * is_replay,
             0,
             message_id,
             0,
@@ -174,12 +191,12 @@ class Connection:
             at = end
         self._left = data[at:]
 
-    def ask(self, request: Request, *, wanted: int = OK) -> Answer:
+    def ask(self, request: Request, *, wanted: int = OK, is_replay: bool = False) -> Answer:
         """Send a request and wait for its answer, while no other request waits for one.
 
         Raises Refused if its status is not as wanted, and OSError if the connection ends or times out.
         """
-        message_id = self.send(request)
+        message_id = self.send(request, is_replay=is_replay)
         while True:
             for answer in list(self.receive()):
                 if answer.message_id != message_id:
@@ -189,14 +206,12 @@ class Connection:
                     raise Refused(request[0], answer.status)
                 return answer
 
+    def _negotiate(self, guid: bytes) -> None:
+        dialect, capabilities = (_SMB_3_0_2, _LEASES_AND_PERSISTENT_HANDLES) if guid else (_SMB_2_1, 0)
+        body = struct.pack("<HHHHI16sQH", 36, 1, 1, 0, capabilities, guid or os.urandom(16), 0, dialect)
+        self.ask((Command.NEGOTIATE, body))
+
     def _log_in(self, user: str, password: str, previous: int) -> None:
-        dialects = struct.pack("<H", _DIALECT)
-        self.ask(
-            (
-                Command.NEGOTIATE,
-                struct.pack("<HHHHI16sQ", 36, 1, 1, 0, 0, os.urandom(16), 0) + dialects,
-            )
-        )
         hello = ntlm.getNTLMSSPType1()
         challenge = self.ask(_session_setup(hello.getData(), previous), wanted=MORE_PROCESSING)
         offset, length = struct.unpack_from("<HH", challenge.body, 4)
@@ -224,21 +239,20 @@ def create(
     *,
     sharing: int = SHARE_ALL,
     leased: bool = False,
+    contexts: Mapping[bytes, bytes] | None = None,
 ) -> Request:
     """Open or create a file. `leased` asks for a read lease, whose break needs no acknowledgement."""
     path = name.encode("utf-16-le")
     offset = _HEADER.size + 56
-    padding, context = b"", b""
+    contexts = dict(contexts or {})
     if leased:
-        padding = bytes(-len(path) % 8)
-        context = struct.pack(
-            "<IHHHHI4s4x16sI12x", 0, 16, 4, 0, 24, 32, b"RqLs", os.urandom(16), _READ_CACHING
-        )
+        contexts[b"RqLs"] = struct.pack("<16sI12x", os.urandom(16), _READ_CACHING)
+    padding, context = (bytes(-len(path) % 8), _chain(contexts)) if contexts else (b"", b"")
     head = struct.pack(
         "<HBBIQQIIIIIHHII",
         57,
         0,
-        _LEASE if leased else 0,
+        _LEASE if b"RqLs" in contexts else 0,
         _IMPERSONATION,
         0,
         0,
@@ -249,10 +263,19 @@ def create(
         options,
         offset,
         len(path),
-        offset + len(path) + len(padding) if leased else 0,
+        offset + len(path) + len(padding) if context else 0,
         len(context),
     )
     return Command.CREATE, head + (path + padding + context or b"\0")
+
+
+def _chain(contexts: dict[bytes, bytes]) -> bytes:
+    chain = b""
+    for name, data in reversed(contexts.items()):
+        padded = data + bytes(-len(data) % 8)
+        step = _CONTEXT.size + len(padded) if chain else 0
+        chain = _CONTEXT.pack(step, 16, 4, 0, _CONTEXT.size if data else 0, len(data), name) + padded + chain
+    return chain
 
 
 def write(handle: bytes, offset: int, data: bytes) -> Request:
@@ -270,9 +293,9 @@ def close(handle: bytes) -> Request:
     return Command.CLOSE, struct.pack("<HHI", 24, 0, 0) + handle
 
 
-def lock(handle: bytes, offset: int, length: int, flags: int) -> Request:
+def lock(handle: bytes, offset: int, length: int, flags: int, sequence: int = 0) -> Request:
     """Lock or unlock a range of bytes."""
-    return Command.LOCK, struct.pack("<HHI16sQQII", 48, 1, 0, handle, offset, length, flags, 0)
+    return Command.LOCK, struct.pack("<HHI16sQQII", 48, 1, sequence, handle, offset, length, flags, 0)
 
 
 def list_directory(handle: bytes, *, first: bool) -> Request:
