@@ -1,0 +1,198 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Open files and their locks survive the loss of a node, with Samba's persistent handles."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+
+from ctdbpy.lab import smb
+from tests.cluster.logins import allow_logins
+from tests.cluster.sambas import NEWEST, OLDEST
+from tests.cluster.transparent import Bystander, assert_locked_and_close, client_of, nas, open_locked, reclaim
+
+# The first run downloads a Debian, and builds the package for it.
+pytestmark = pytest.mark.timeout(2400)
+
+DURABILITY = "persistent handles durability"
+
+
+# -- faults: each yields while the holder's node is away, and then brings it back ----------------
+
+
+def power_loss(stack, host, _holder, _handles):
+    stack.lab.power_off(host)
+    yield
+    stack.boot(host)
+
+
+def freeze(stack, host, _holder, _handles):
+    stack.lab.freeze(host)
+    yield
+    stack.lab.thaw(host)
+    _reboot_if_evicted(stack, host)
+
+
+def cut_link(stack, host, _holder, _handles):
+    stack.lab.cut(host, "private", manner="silent")
+    yield
+    stack.lab.mend(host)
+    _reboot_if_evicted(stack, host)
+
+
+def drain(stack, host, _holder, _handles):
+    stack.lab.shell(host, "ctdbctl node drain --yes")
+    yield
+    stack.lab.shell(host, "ctdbctl node resume")
+
+
+def loss_during_a_push(stack, host, holder, handles):
+    """smbd has a queue of locks to work on, and each takes several pushes."""
+    for handle in handles:
+        holder.connection.send(smb.lock(handle.file_id, 100, 1, smb.LOCK_NOW))
+    list(holder.connection.receive())
+    yield from power_loss(stack, host, holder, handles)
+
+
+def two_losses(stack, host, holder, handles):
+    """The holder stays away. In the end no node that got its pushes is left but the bystander's."""
+    for lost in (host, _next(stack, host)):
+        stack.lab.power_off(lost)
+        stack.lab.wait_for(_next(stack, host, 2), "ctdb status | grep Size:2 && ctdb ipreallocate")
+        stack.boot(lost)
+        stack.wait_serving()
+    yield
+
+
+def _reboot_if_evicted(stack, host):
+    if stack.spec.fs == "cephfs":
+        stack.lab.wait_for(host, "ctdb status | grep Size:3 || ctdbctl status | grep -i evict")
+        stack.lab.power_off(host)
+        stack.boot(host)
+
+
+def _next(stack, host, steps=1):
+    return stack.lab.nodes[(stack.lab.nodes.index(host) + steps) % 3]
+
+
+def survive(stack, host, fault, count):
+    with client_of(stack, host) as holder:
+        handles = open_locked(holder, count)
+        assert all(handle.is_persistent for handle in handles)
+        with closing(Bystander(stack, _next(stack, host, 2), handles)) as bystander:
+            for _ in fault(stack, host, holder, handles):
+                holder.wait_for_reset()
+                bystander.try_each_file()
+                # The node's return moves public addresses again. This one stays.
+                holder.address = stack.lab.address(_next(stack, host))
+                reclaim(holder, handles)
+            stack.wait_serving()
+            bystander.try_each_file()
+        assert_locked_and_close(holder, handles)
+
+
+# -- tests ---------------------------------------------------------------------------------------
+
+
+def test_after_one_command_open_files_survive_a_power_loss_and_closed_ones_stay_closed():
+    with nas(continuous=False) as stack:
+        for host in stack.lab.nodes:
+            stack.lab.shell(host, "ctdbctl share continuous SHARE --this-node --yes")
+        stack.wait_serving()
+        assert "50.samba" not in stack.lab.shell("n0", "ctdbctl config check 2>&1 || true")
+        with client_of(stack, "n0") as holder, client_of(stack, "n1") as other:
+            closed, *handles = open_locked(holder, 10)
+            assert_locked_and_close(holder, [closed])
+            with closing(Bystander(stack, "n2", handles)) as bystander:
+                bystander.try_each_file()
+                stack.lab.power_off("n0")
+                reclaim(holder, handles)
+            other.close_file(other.open(closed.name, sharing=0))
+            assert_locked_and_close(holder, handles)
+        keys = "tdbdump /var/lib/ctdb/persistent/smbXsrv_open_global_persistent.tdb.1 | grep ^key"
+        assert "__db_sequence_number__" in (left := stack.lab.shell("n1", keys)) and left.count("\n") == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("durability", ["full_outage", "partial_outage"])
+@pytest.mark.parametrize("fs", ["shared", "cephfs"])
+def test_all_handles_survive_each_fault(fs, durability):
+    with nas(fs=fs, smb_options={DURABILITY: durability}, storage_driver=True) as stack:
+        for number, fault in enumerate((power_loss, freeze, cut_link, drain, loss_during_a_push, two_losses)):
+            print(fault.__name__, flush=True)
+            survive(stack, stack.lab.nodes[number % 3], fault, 100)
+
+
+@pytest.mark.long
+def test_handles_survive_the_loss_of_all_nodes():
+    with nas() as stack, client_of(stack, "n0") as holder:
+        handles = open_locked(holder, 100)
+        for step in (stack.lab.power_off, stack.boot):
+            for host in stack.lab.nodes:
+                step(host)
+        stack.wait_serving()
+        holder.connection.send(smb.flush(handles[0].file_id))  # No node knows this connection any more.
+        reclaim(holder, handles)
+        assert_locked_and_close(holder, handles)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("samba", [OLDEST, NEWEST])
+def test_the_command_sets_up_a_registry_share_on_all_nodes_and_it_survives_a_drain(samba, tmp_path):
+    options = {"registry shares": "yes"}
+    with nas(samba, continuous=False, smb_options=options, packages=["openssh-server"]) as stack:
+        allow_logins(stack.lab, tmp_path)
+        stack.lab.shell("n0", "net conf addshare machines /cluster/share writeable=y")
+        said = stack.lab.shell("n0", "ctdbctl share continuous machines --yes")
+        assert ("continuously available" if samba == NEWEST else "durable handles") in said
+        stack.share = "machines"
+        stack.wait_serving()
+        with client_of(stack, "n1") as holder:
+            handles = open_locked(holder, 10)
+            assert handles[0].is_persistent == (samba == NEWEST)
+            stack.lab.shell("n1", "ctdbctl node drain --yes")
+            reclaim(holder, handles)
+            assert_locked_and_close(holder, handles)
+
+
+# -- faults of Samba 4.25.4, which docs/transparent-failover.md lists ------------------------------
+
+
+@pytest.fixture(scope="module")
+def outcomes():
+    """The NT status of three requests after a power loss."""
+    with nas() as stack, client_of(stack, "n0") as holder, client_of(stack, "n1") as insider:
+        shared, replayed, linux = (holder.open(name) for name in ("shared", "replayed", "linux"))
+        holder.lock(shared)
+        holder.connection.ask(smb.lock(replayed.file_id, 0, 1, smb.LOCK_NOW, sequence=0x11))
+        inside = insider.open("shared")
+        stack.lab.power_off("n0")
+        reclaim(holder, [replayed])
+        replay = smb.lock(replayed.file_id, 0, 1, smb.LOCK_NOW, sequence=0x11)
+        return {
+            "theft": _status(lambda: insider.lock(inside)),
+            "replay": _status(lambda: holder.connection.ask(replay, is_replay=True)),
+            "linux": _status(lambda: holder.reclaim(linux, {b"QFid": b""})),
+        }
+
+
+def _status(request):
+    try:
+        request()
+    except smb.Refused as refusal:
+        return refusal.status
+    return smb.OK
+
+
+@pytest.mark.long
+@pytest.mark.xfail(raises=AssertionError, strict=True, reason="a fault of Samba")
+class TestSamba:
+    def test_a_client_that_has_the_file_open_cannot_steal_a_lock(self, outcomes):
+        assert outcomes["theft"] != smb.OK
+
+    def test_a_replayed_lock_succeeds(self, outcomes):
+        assert outcomes["replay"] == smb.OK
+
+    def test_a_reconnect_with_the_contexts_of_linux_succeeds(self, outcomes):
+        assert outcomes["linux"] == smb.OK

@@ -1,0 +1,94 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A NAS with a continuously available share, and clients of it that run in the test's own process."""
+
+from __future__ import annotations
+
+import itertools
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+
+import pytest
+from impacket import nt_errors
+
+from ctdbpy.lab import smb, wait_until
+from ctdbpy.lab.handles import HandleClient
+from ctdbpy.lab.stack import Stack, StackSpec
+from tests.cluster.sambas import NEWEST
+
+FILE_NOT_AVAILABLE = 0xC0000467
+#: A loaded machine must not cause failovers of its own.
+TUNABLES = {"PauseTolerance": 2}
+
+
+@contextmanager
+def nas(samba=NEWEST, fs="shared", flavour="ctdbpy", continuous=True, **more):
+    tunables = TUNABLES if flavour == "ctdbpy" else None
+    stack = Stack(StackSpec(3, samba, fs), flavour, tunables=tunables, continuous=continuous, **more)
+    with stack, stack.lab.network("c0"):
+        yield stack
+
+
+def address_of(stack, host):
+    return stack.holders()[host][0]
+
+
+def client_of(stack, host):
+    return closing(HandleClient(address_of(stack, host), stack.share))
+
+
+def open_locked(client, count):
+    """Open files exclusively, and lock a range in each."""
+    handles = [client.open(f"{client.connection.session}-{number}", sharing=0) for number in range(count)]
+    for handle in handles:
+        client.lock(handle)
+    return handles
+
+
+def reclaim(client, handles):
+    client.wait_for_reset()
+    client.reconnect()
+    for handle in handles:
+        client.reclaim(handle)
+        client.write(handle, b"mine")
+
+
+def assert_locked_and_close(client, handles):
+    for handle in handles:
+        client.lock(handle, smb.UNLOCK)  # RANGE_NOT_LOCKED if the lock is lost.
+        client.close_file(handle)
+
+
+class Bystander:
+    """A client of a node's fixed address. It asks for the holder's files, and pushes records of its own."""
+
+    def __init__(self, stack, host, handles):
+        self._client = HandleClient(stack.lab.address(host), stack.share)
+        self._names = [handle.name for handle in handles]
+        self._attempts = 0
+        self._is_over = threading.Event()
+        self._pool = ThreadPoolExecutor(1)
+        self._work = self._pool.submit(self._run)
+
+    def try_each_file(self):
+        """Wait until each file has been refused once more."""
+        wanted = self._attempts + len(self._names) + 1
+        wait_until("it has tried each", lambda: self._attempts >= wanted or self._work.done(), timeout_s=120)
+        if self._work.done():
+            self._work.result()
+
+    def close(self):
+        self._is_over.set()
+        with closing(self._client), self._pool:
+            self._work.result()
+
+    def _run(self):
+        for name in itertools.cycle(self._names):
+            if self._is_over.wait(0.005):
+                return
+            with pytest.raises(smb.Refused) as refusal:
+                self._client.connection.ask(smb.create(name, smb.READ_AND_WRITE, smb.OPEN))
+            assert refusal.value.status in (nt_errors.STATUS_SHARING_VIOLATION, FILE_NOT_AVAILABLE), refusal
+            self._attempts += 1
+            if self._attempts % 20 == 0:
+                self._client.close_file(self._client.open("bystander"))
