@@ -4,35 +4,55 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
 from ctdbpy.lab.services import PASSWORD, USER
+from ctdbpy.lab.stack import images
+from tests.cluster.sambas import NEWEST
 from tests.cluster.transparent import nas
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 SUITES = ("rpc.witness", "smb2.persistent-open", "smb2.replay")
-OPTIONS = {"smbd:FSCTL_SMBTORTURE": "yes", "smb3 directory leases": "yes", "admin users": USER}
+MORE_SHARES = "[ca_so]\ncopy = share\n[so]\ncopy = share\ncontinuous availability = no"
+OPTIONS = {
+    "smbd:FSCTL_SMBTORTURE": "yes",
+    "smb3 directory leases": "yes",
+    "smbd:suicide mode": "yes",
+    "admin users": USER,
+}
 
 
 def passed(flavour):
     found = {}
-    with nas(flavour=flavour, smb_options=OPTIONS, packages=["samba-testsuite"]) as stack:
+    root = images.prepare(NEWEST, "torture")
+    with nas(flavour=flavour, smb_options=OPTIONS) as stack, TemporaryDirectory(dir=root / "tmp") as scratch:
+        for host in stack.lab.nodes:
+            stack.lab.shell(
+                host, f"echo '{MORE_SHARES}' >>/etc/samba/smb.conf; smbcontrol smbd reload-config"
+            )
         shares = [f"//{stack.lab.address(host)}/share" for host in stack.lab.nodes]
-        stack.lab.path("n2", "/tmp/shares").write_text("\n".join(shares).replace("/", "\\") + "\n")
+        Path(scratch, "shares").write_text("\n".join(shares).replace("/", "\\") + "\n")
+        inside = f"/tmp/{Path(scratch).name}"
+        argv = ["setpriv", "--pdeathsig=KILL", "unshare", f"--root={root}", "smbtorture", "-s/dev/null"]
+        argv += [f"--basedir={inside}", f"-U{USER}%{PASSWORD}", "--target=samba3"]
         targets = {
             "rpc.witness": ["--option=torture:net_name=nas", f"ncacn_ip_tcp:{stack.addresses[0]}[sign]"],
-            "smb2.persistent-open": ["--unclist=/tmp/shares", shares[0]],
+            "smb2.persistent-open": [f"--unclist={inside}/shares", shares[0]],
             "smb2.replay": [shares[0]],
         }
         for suite in SUITES:
-            argv = ["smbtorture", "-s/dev/null", "--basedir=/tmp", f"-U{USER}%{PASSWORD}", "--target=samba3"]
-            said = stack.lab.run("n2", [*argv, *targets[suite], suite], timeout_s=1500, check=False).stdout
+            said = subprocess.run(
+                [*argv, *targets[suite], suite], capture_output=True, text=True, timeout=1500
+            ).stdout
             found[suite] = set(re.findall(r"(?m)^success: (\S+)", said))
             failed = re.findall(r"(?m)^(?:failure|error): (\S+)", said)
-            print(f"{flavour} {suite}: {len(found[suite])} pass, {len(failed)} fail", flush=True)
+            print(f"{flavour} {suite}: {len(found[suite])} pass, these fail: {failed}", flush=True)
             assert found[suite], said[-2000:]
     return found
 

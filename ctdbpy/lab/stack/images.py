@@ -4,6 +4,7 @@
     $CTDBPY_DEBIANS/samba-4.25/base             debootstrap, and the packages that labs have asked for so far
     $CTDBPY_DEBIANS/samba-4.25/ctdbpy-DIGEST    a copy of it, with this tree's Debian package installed
     $CTDBPY_DEBIANS/samba-4.25/debian-DIGEST    a copy with Debian's package ctdb, which conflicts with ours
+    $CTDBPY_DEBIANS/samba-4.25/torture-DIGEST   a copy with smbtorture, whose package depends on ctdb
 
 A copy shares the files of /usr with the base by hard links. That is safe, because dpkg replaces a file by a
 rename. A copy never changes: a change of the base or of the product gives a new one.
@@ -56,6 +57,7 @@ _BASICS: Final = (
 #: The Debian package is made of these, apart from its documents.
 _PRODUCT: Final = ("ctdbpy", "eventscripts", "etc", "packaging/build", "packaging/debian", "pyproject.toml")
 _NOT_PRODUCT: Final = re.compile(r"^ctdbpy/(lab|sim)/|__pycache__|\.so$")
+_DEBIAN_PACKAGES: Final = {"debian": "ctdb", "torture": "samba-testsuite"}
 _DRAFT: Final = "draft"
 _STEP_TIMEOUT_S: Final = 3600.0
 #: A younger copy is not removed, because the lab that has asked for it may not be up yet.
@@ -86,7 +88,7 @@ def prepare(samba: str, flavour: str, packages: Sequence[str] = ()) -> Path:
         digest.update(package.name.encode() if package else b"")
         root = home / f"{flavour}-{digest.hexdigest()[:12]}"
         if not root.exists():
-            _copy_with_daemon(base, root, package)
+            _copy_with_daemon(base, root, package or _DEBIAN_PACKAGES[flavour])
         root.touch()
         _remove_unused(home, flavour)
     return root
@@ -132,14 +134,14 @@ def _satisfy(base: Path, wanted: Sequence[str]) -> None:
         asked.write_text("".join(f"{each}\n" for each in (*present, *missing)), encoding="utf-8")
 
 
-def _copy_with_daemon(base: Path, root: Path, package: Path | None) -> None:
-    _say(f"installing {'ctdbpy' if package else 'ctdb'} in {root}")
+def _copy_with_daemon(base: Path, root: Path, package: Path | str) -> None:
+    _say(f"installing {package if isinstance(package, str) else 'ctdbpy'} in {root}")
     with _draft(root) as draft:
         others = [str(entry) for entry in base.iterdir() if entry.name != "usr"]
         _run(["cp", "--archive", *others, str(draft)], root.parent)
         _run(["cp", "--archive", "--link", str(base / "usr"), str(draft)], root.parent)
-        if package is None:
-            _run_inside(draft, "apt-get", "install", "ctdb")
+        if isinstance(package, str):
+            _run_inside(draft, "apt-get", "install", package)
         else:
             shutil.copy(package, draft / "root/ctdbpy.deb")
             _run_inside(draft, "dpkg", "--install", "/root/ctdbpy.deb")
