@@ -16,6 +16,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address
+from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
@@ -102,14 +103,16 @@ def forget_connections(ports: Sequence[int]) -> None:
 
     Otherwise it would go on sending their packets where the old rules sent them. A client that repeats its
     call from the same port would ask a dead node for ever.
+
+    The kernel tracks a forgotten connection again from its next packet. If that is an answer, the server
+    counts as the connection's origin. So both directions are deleted.
     """
-    for protocol in _PROTOCOLS:
-        for port in ports:
-            argv = ["conntrack", "-D", "-p", protocol, "--orig-port-dst", str(port)]
-            ended = commands.run(argv, timeout_s=_LIMIT_S, check=False)
-            # conntrack also fails if there was nothing to delete.
-            if ended.status != 0 and "0 flow entries" not in ended.complaints:
-                raise ServiceError(f"cannot delete connections with '{' '.join(argv)}': {ended.last_words}")
+    for protocol, port, end in product(_PROTOCOLS, ports, ("dst", "src")):
+        argv = ["conntrack", "-D", "-p", protocol, f"--orig-port-{end}", str(port)]
+        ended = commands.run(argv, timeout_s=_LIMIT_S, check=False)
+        # conntrack also fails if there was nothing to delete.
+        if ended.status != 0 and "0 flow entries" not in ended.complaints:
+            raise ServiceError(f"cannot delete connections with '{' '.join(argv)}': {ended.last_words}")
 
 
 def rules(wanted: Forwarding) -> list[Command]:

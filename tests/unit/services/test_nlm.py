@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -262,3 +263,15 @@ def test_a_client_that_does_not_answer_remains_in_the_list() -> None:
     nowhere = nsm.Notice("127.9.9.9", "127.0.0.1", "127.0.0.1")
     assert nsm.send([nowhere], 1, limit_s=0.1) == [nowhere]
     assert nsm.send([], 1, limit_s=0.1) == []
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs a network namespace")
+def test_a_connection_that_was_tracked_from_its_answer_is_forgotten_too():
+    track = "conntrack -I -p tcp -s 192.0.2.1 -d 192.0.2.2 -t 99 --state ESTABLISHED"
+    script = f"""
+        {track} --sport 874 --dport 599; {track} --sport 599 --dport 875; {track} --sport 876 --dport 2049
+        {sys.executable} -c 'from ctdbpy.services.nlm_forwarding import *; forget_connections([599])'
+        conntrack -L
+    """
+    left = subprocess.check_output(["unshare", "--net", "sh", "-ec", script], text=True, timeout=60)
+    assert "port=2049" in left and "port=599" not in left
