@@ -24,7 +24,7 @@ from ctdbpy.store.libtdb cimport (
 )
 from ctdbpy.store.records cimport RECORD_ABSENT, RECORD_FOUND, RECORD_UNREADABLE
 from ctdbpy.store.sites cimport Sites
-from ctdbpy.store.storing cimport RO_FLAGS
+from ctdbpy.store.storing cimport PERSISTENT, RO_FLAGS
 from ctdbpy.store.tdb cimport Tdb
 
 NODE_OPERATIONS = (
@@ -317,6 +317,9 @@ cdef class RecordsPort(Sites):
                 or not self.lock(db, p, keylen):
             return False
         found = self.read(db, p, keylen, &now)
+        if found == RECORD_FOUND and now.flags & PERSISTENT:
+            # A pushed copy has the rsn from before its change, which may be that of the empty record.
+            now.rsn += 1
         # Absent includes data that is shorter than a header. That is deleted, too.
         if found == RECORD_ABSENT or (found == RECORD_FOUND and now.rsn <= rsn and now.dmaster != self.pnn
                                       and not now.flags & RO_FLAGS):

@@ -130,6 +130,15 @@ def test_a_deletion_empties_the_copies_and_the_next_push_fills_them():
     assert smbd.outcome() == ([0, 0], [b"again", b"again"]), "a late notice of the deletion does no harm"
 
 
+def test_vacuuming_that_began_before_a_push_keeps_the_copy():
+    smbd = Smbd()
+    smbd.send(pushed := smbd.store(b"v"))
+    smbd.outcome()
+    other = next(node.engine for node in smbd.network.nodes[1:] if node.pnn != smbd.engine.lmaster_of(KEY))
+    assert not other.try_delete(DB, KEY, pushed.header.rsn)
+    assert other.try_delete(DB, KEY, pushed.header.rsn + 1)
+
+
 def test_an_older_release_gets_the_control_that_it_knows():
     smbd = Smbd()
     smbd.engine.set_push_targets((1, 2), (2,))
