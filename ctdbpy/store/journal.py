@@ -4,7 +4,7 @@
 While `.NAME.journal` exists, the TDB file beside it is written without syncs, and a power loss may tear it.
 The journal alone can rebuild it. It is a row of frames, each with a u32 length and a u32 CRC-32:
 
-    the first    u64 inode number of the TDB file, and all bytes of that file
+    the first    all bytes of the TDB file
     the others   the rec_buffer of a commit
 
 Every other change of the file is preceded by `checkpoint`. libtdb's locks order the writers of both files.
@@ -27,7 +27,6 @@ from ctdbpy.store.disks import sync_path
 from ctdbpy.store.tdb import NOSYNC, Tdb
 
 _HEAD: Final = struct.Struct("=II")
-_INODE: Final = struct.Struct("=Q")
 _DB_ID: Final = struct.Struct("=I")
 #: A journal starts again when its commits take this much more room than the TDB file.
 SLACK_BYTES: Final = 1 << 20
@@ -36,7 +35,7 @@ FILE_BYTES_MAX: Final = 128 << 20
 
 
 class DamagedJournal(StoreError):
-    """The journal's copy of the file is damaged."""
+    """The journal cannot rebuild its file."""
 
 
 def path_of(path: str) -> str:
@@ -54,6 +53,11 @@ def commit(tdb: Tdb, buffer: bytes, db_id: int) -> int:
         return bulk.update_records(
             tdb, buffer, db_id=db_id, prunes=True, prepare=lambda: _append(tdb, buffer)
         )
+    except StoreError:
+        # No later commit may come behind a torn frame, or behind one that libtdb has not stored.
+        with suppress(StoreError), tdb.transaction():
+            checkpoint(tdb)
+        raise
     finally:
         tdb.set_syncs(True)
 
@@ -72,29 +76,30 @@ def replay(path: str) -> None:
     if not os.path.exists(journal):
         return
     with _writing(path):
-        with open(journal, "rb") as file:
-            frames = list(_frames(file.read()))
-        # An administrator may have deleted or replaced the file.
-        if os.path.exists(path):
-            if not frames:
-                raise DamagedJournal(f"its journal {journal!r} is damaged")
-            if frames[0].startswith(_INODE.pack(os.stat(path).st_ino)):
-                with _replacing(path, f"{journal}.part", frames[0][_INODE.size :]) as draft:
-                    _redo(draft, frames[1:])
+        if os.path.exists(path):  # It may have been deleted or put aside.
+            with open(journal, "rb") as file:
+                _rebuild(path, *_frames(file.read()))
         _remove(journal)
 
 
-def _redo(path: str, buffers: list[bytes]) -> None:
-    with Tdb.open(path, flags=NOSYNC, open_flags=os.O_RDWR) as tdb:
-        for buffer in buffers:
-            bulk.update_records(tdb, buffer, db_id=_DB_ID.unpack_from(buffer)[0], prunes=True)
+def _rebuild(path: str, image: bytes, *buffers: bytes) -> None:
+    """In place, because the disk may be full. If this is interrupted, the next start repeats it."""
+    with open(path, "r+b") as file:
+        file.write(image)
+        file.truncate()
+    try:
+        with Tdb.open(path, flags=NOSYNC, open_flags=os.O_RDWR) as tdb:
+            for buffer in buffers:
+                bulk.update_records(tdb, buffer, db_id=_DB_ID.unpack_from(buffer)[0], prunes=True)
+    except StoreError as error:
+        raise DamagedJournal(f"its journal cannot be replayed: {error}") from error
+    sync_path(path)
 
 
 def _append(tdb: Tdb, buffer: bytes) -> None:
     """Runs within the commit's transaction, whose changes are not in the file yet."""
     journal = path_of(tdb.path)
     with _writing(journal):
-        # After a failure a recovery follows, with a checkpoint. So no commit comes behind a torn frame.
         with suppress(FileNotFoundError), open(journal, "r+b") as file:
             if file.seek(0, os.SEEK_END) < 2 * tdb.map_size + SLACK_BYTES:
                 file.write(_frame(buffer))
@@ -102,35 +107,34 @@ def _append(tdb: Tdb, buffer: bytes) -> None:
                 os.fdatasync(file)
                 return
         # Read by libtdb's descriptor: closing a second one would release this process's locks.
-        status = os.fstat(tdb.fileno())
-        image = _INODE.pack(status.st_ino) + os.pread(tdb.fileno(), status.st_size, 0)
-        with _replacing(journal, f"{journal}.part", _frame(image) + _frame(buffer)):
-            pass
+        image = os.pread(tdb.fileno(), os.fstat(tdb.fileno()).st_size, 0)
+        _replace(journal, _frame(image) + _frame(buffer))
 
 
 def _frame(data: bytes) -> bytes:
     return _HEAD.pack(len(data), zlib.crc32(data)) + data
 
 
-def _frames(content: bytes) -> Iterator[bytes]:
-    """The frames up to a torn one, which was never acknowledged."""
-    at = 0
+def _frames(content: bytes) -> list[bytes]:
+    """The frames without a torn last one, which was never acknowledged. Raises DamagedJournal."""
+    frames, at = [], 0
     while at + _HEAD.size <= len(content):
         length, checksum = _HEAD.unpack_from(content, at)
         at += _HEAD.size + length
         data = content[at - length : at]
-        if not data or zlib.crc32(data) != checksum:
-            return
-        yield data
+        frames.append(data if zlib.crc32(data) == checksum else b"")
+    while frames and not frames[-1]:
+        frames.pop()
+    if not frames or not all(frames):
+        raise DamagedJournal("its journal is damaged")
+    return frames
 
 
-@contextmanager
-def _replacing(path: str, draft: str, content: bytes) -> Iterator[str]:
-    """Write a draft, which the block may change, and give it the name `path` when it is on disk."""
+def _replace(path: str, content: bytes) -> None:
+    draft = f"{path}.part"
     try:
         with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
             file.write(content)
-        yield draft
         sync_path(draft)
         os.rename(draft, path)
     finally:

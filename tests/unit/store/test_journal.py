@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk, jobs, journal
 from ctdbpy.store.databases import CorruptDatabase, DatabaseKind, open_database
 from ctdbpy.store.sessions import Session
@@ -47,9 +48,9 @@ BOTH = {b"old": b"synced", b"new": b"journaled"}
 
 
 def test_a_torn_file_is_rebuilt_without_deleted_records_and_refused_commits(handles):
-    handles.commit(b"old", b"", rsn=2)
     with pytest.raises(bulk.RecordRefused):
         handles.commit(b"new", b"stale")
+    handles.commit(b"old", b"", rsn=2)
     handles.lose_power()
     assert handles.open() == {b"new": b"journaled"}
     assert list(handles.file.parent.iterdir()) == [handles.file]
@@ -94,18 +95,20 @@ def test_any_other_change_ends_the_journal_first(handles, monkeypatch, change):
     assert not handles.journal.exists() and not handles.tdb.flags & NOSYNC
 
 
-def test_a_file_that_an_administrator_has_put_in_its_place_stays(handles):
-    backup = handles.file.with_name("backup")
-    backup.write_bytes(handles.file.read_bytes())
-    handles.commit(b"later", b"v")
-    handles.tdb.close()
-    backup.rename(handles.file)
-    assert handles.open() == BOTH
+def test_a_commit_whose_sync_has_failed_is_not_replayed(handles, monkeypatch):
+    with monkeypatch.context() as patch, pytest.raises(StoreError):
+        patch.setattr(os, "fdatasync", lambda _file: os.close(-1))
+        handles.commit(b"k", b"failed")
+    handles.commit(b"k", b"v")
+    handles.lose_power()
+    assert handles.open() == BOTH | {b"k": b"v"}
 
 
-def test_with_a_damaged_journal_the_file_is_put_aside(handles):
+@pytest.mark.parametrize("damaged", [b"synced", b"journaled"])
+def test_with_a_damaged_journal_the_file_is_put_aside(handles, damaged):
+    handles.commit(b"last", b"v")
     handles.tdb.close()
-    handles.journal.write_bytes(b"damaged" * 10)
+    handles.journal.write_bytes(handles.journal.read_bytes().replace(damaged, damaged.upper()))
     with pytest.raises(CorruptDatabase, match="journal"):
         handles.open()
     assert handles.open() == {} and not handles.journal.exists()
