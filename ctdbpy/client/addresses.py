@@ -99,6 +99,8 @@ def move(cluster: Cluster, address: SockAddr, pnn: int) -> None:
     wanted = PublicIp(pnn, address)
     cluster.everywhere(Control.RELEASE_IP, wanted, active(cluster.nodes(), without=pnn))
     connection.ask(Control.TAKEOVER_IP, wanted, destnode=pnn)
+    # As after a takeover run, so that clients of the witness service are told. A failing script is logged.
+    connection.controls(Control.IPREALLOCATED, nodes=active(cluster.nodes()))
 
 
 def add(connection: Connection, pnn: int, address: SockAddr, bits: int, iface: str) -> bool:
