@@ -34,8 +34,11 @@ def flood(daemon: Daemon, packet: packets.Packet) -> Iterator[None]:
             assert over.is_set()
 
     def drop(connection: socket.socket) -> None:
-        while connection.recv(1 << 20):
-            pass
+        try:
+            while connection.recv(1 << 20):
+                pass
+        except ConnectionResetError:  # The daemon has closed the connection with requests unread.
+            assert over.is_set()
 
     connections = [daemon.raw() for _ in range(FLOODERS)]
     threads = [
