@@ -141,7 +141,9 @@ def test_handles_survive_the_loss_of_all_nodes():
 @pytest.mark.parametrize("samba", [OLDEST, NEWEST])
 def test_the_command_sets_up_a_registry_share_on_all_nodes_and_it_survives_a_drain(samba, tmp_path):
     options = {"registry shares": "yes"}
-    with nas(samba, continuous=False, smb_options=options, packages=["openssh-server"]) as stack:
+    with nas(
+        samba, continuous=False, smb_options=options, packages=["openssh-server", "openssh-client"]
+    ) as stack:
         allow_logins(stack.lab, tmp_path)
         stack.lab.shell("n0", "net conf addshare machines /cluster/share writeable=y")
         said = stack.lab.shell("n0", "ctdbctl share continuous machines --yes")
