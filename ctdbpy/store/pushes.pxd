@@ -12,7 +12,7 @@ from ctdbpy.store.relays cimport Relays
 cdef class Pushes(Relays):
     cdef ordered_map[uint32_t, Push] pushes            # by the reqid of the packets to the other nodes
     cdef ordered_map[uint32_t, uint32_t] push_targets  # pnn -> the opcode with which it stores a copy
-    cdef unordered_set[uint32_t] pushed_dbs            # the databases in which clients of this node have pushed
+    cdef unordered_set[uint32_t] pushed_dbs            # the databases in which this node has seen a push
 
     cdef cbool parse_push(self, const char *p, size_t n, Pushed *pushed) noexcept nogil
     cdef void answer_push(self, uint32_t client_id, const char *p, const char *error) noexcept nogil
