@@ -30,7 +30,7 @@ from benchmarks.site_stage import (
     site_stage,
 )
 from ctdbpy.errors import LabError
-from ctdbpy.lab import smb
+from ctdbpy.lab.clients import smb
 
 ALONE = "one site"
 #: The mean round trip: each way adds half of the jitter.

@@ -15,7 +15,7 @@ from ctdbpy.client.databases import attach, open_file
 from ctdbpy.client.records import locked
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, LabError
-from ctdbpy.lab import smb
+from ctdbpy.lab.clients import smb
 from ctdbpy.wire.constants import DbFlag
 
 PAUSE_S = 0.005

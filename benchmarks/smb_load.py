@@ -18,8 +18,8 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Any
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import smb
-from ctdbpy.lab.smb import Answer, Connection, Request
+from ctdbpy.lab.clients import smb
+from ctdbpy.lab.clients.smb import Answer, Connection, Request
 
 SHARE = "share"
 #: What the directories of this work have in them, made by `prepare`.

@@ -24,7 +24,7 @@ from typing import Final
 from impacket import nt_errors
 
 from benchmarks.blocks import BLOCK_BYTES, block
-from ctdbpy.lab import smb
+from ctdbpy.lab.clients import smb
 
 _PAUSE_S: Final = 0.2
 # A node that has just got the address may have missed the first SYN. The kernel repeats that after a second.

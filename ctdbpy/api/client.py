@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The typed Python clients of the API: `Client` blocks, `AsyncClient` is for asyncio. See docs/api.md.
 
-They live in `ctdbpy.client.remote`, because `ctdbctl --api` uses them, too.
+They live in `ctdbpy.admin.remote`, because `ctdbctl --api` uses them, too.
 """
 
 from __future__ import annotations
 
-from ctdbpy.client.remote.blocking import Client
-from ctdbpy.client.remote.credentials import Credentials
-from ctdbpy.client.remote.following import Follower, Notice
-from ctdbpy.client.remote.targets import ApiError
-from ctdbpy.client.remote.waiting import AsyncClient
+from ctdbpy.admin.remote.aio import AsyncClient
+from ctdbpy.admin.remote.blocking import Client
+from ctdbpy.admin.remote.credentials import Credentials
+from ctdbpy.admin.remote.targets import ApiError
+from ctdbpy.admin.remote.watch import Follower, Notice
 
 __all__ = ["ApiError", "AsyncClient", "Client", "Credentials", "Follower", "Notice"]

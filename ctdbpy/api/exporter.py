@@ -26,14 +26,14 @@ from typing import Final
 from prometheus_client import CollectorRegistry
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
+from ctdbpy.admin.health.snapshot import look
+from ctdbpy.admin.qualify.drift import last_pass
 from ctdbpy.api.metrics import DaemonCollector, is_alive, is_ready
 from ctdbpy.api.page import status_page
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_names
-from ctdbpy.client.sight import look
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError, HostError
-from ctdbpy.qualify.since import last_pass
 
 PORT: Final = 9385
 _TIMEOUT_S: Final = 5.0

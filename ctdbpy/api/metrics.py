@@ -17,14 +17,14 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
+from ctdbpy.admin.health.link_security import link_of, link_states
+from ctdbpy.admin.health.snapshot import look
+from ctdbpy.admin.health.verdict import Level, judge
 from ctdbpy.client import databases, event_socket
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.link_security import link_of, link_states
 from ctdbpy.client.names import node_names
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.client.sight import look
-from ctdbpy.client.verdict import Level, judge
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control

@@ -8,7 +8,7 @@
         async for event in operations.events(after=position):
             print(event.at, event.name, event.text)
 
-The commands are the functions of `ctdbpy.client.commands`, without their first argument. They say what they
+The commands are the functions of `ctdbpy.admin.commands`, without their first argument. They say what they
 answer and what they raise.
 """
 
@@ -22,12 +22,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 
-from ctdbpy.api.history import History
-from ctdbpy.api.once import NotBegun
-from ctdbpy.api.qualified import LastRun
-from ctdbpy.client.commands.answers import Answer, with_names
-from ctdbpy.client.commands.cluster import ClusterStatus
-from ctdbpy.client.commands.table import ROLES, Role
+from ctdbpy.admin.commands.answers import Answer, with_names
+from ctdbpy.admin.commands.cluster import ClusterStatus
+from ctdbpy.admin.commands.table import ROLES, Role
+from ctdbpy.api.event_stream import History
+from ctdbpy.api.idempotency import NotBegun
+from ctdbpy.api.qualification import LastRun
 from ctdbpy.client.connection import DEFAULT_SOCKET, Connection, NoDaemon, TimeUp
 from ctdbpy.client.names import node_names
 from ctdbpy.client.nodes import Cluster, Progress, silent

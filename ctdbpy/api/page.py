@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from html import escape
 from typing import Final
 
-from ctdbpy.client.verdict import Sight, judge
+from ctdbpy.admin.health.verdict import Sight, judge
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.names import with_node_names
 

@@ -22,19 +22,19 @@ from typing import Final
 
 import grpc
 
-from ctdbpy.api.callers import Callers
-from ctdbpy.api.methods import Methods
+from ctdbpy.admin.access.grants import Authority, authority, mark_of
+from ctdbpy.admin.access.login_links import PAGE_SOCKET
+from ctdbpy.admin.commands import daemons
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.remote.targets import PORT
+from ctdbpy.api.authorization import Callers
+from ctdbpy.api.grpc.methods import Methods
+from ctdbpy.api.grpc.standard_services import standard_handlers
 from ctdbpy.api.operations import Operations
-from ctdbpy.api.standard_services import standard_handlers
-from ctdbpy.api.tls import Door, host_names
+from ctdbpy.api.tls_proxy import Door, host_names
 from ctdbpy.api.web.server import Check, PageServer, link_check
 from ctdbpy.api.web.sessions import Grant
-from ctdbpy.client.commands import daemons
-from ctdbpy.client.commands.answers import Answer
-from ctdbpy.client.grants import Authority, authority, mark_of
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.client.page_links import PAGE_SOCKET
-from ctdbpy.client.remote.targets import PORT
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError

@@ -18,10 +18,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.cache import control, fstab, reports, serving
-from ctdbpy.cache.serving import Order
+from ctdbpy.cache import control, fstab, mount_process, reports
+from ctdbpy.cache.mount_process import Order
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.notify import Notifier
+from ctdbpy.host.process.sd_notify import Notifier
 
 _UNITS: Final = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _NFS_PORT: Final = 2049
@@ -110,7 +110,7 @@ def _mount(given: argparse.Namespace) -> int:
     os.chdir("/")
     if given.foreground:
         notifier = Notifier.take(os.environ)
-        return serving.serve(order, lambda: notifier.ready(f"mounted {order.source}"))
+        return mount_process.serve(order, lambda: notifier.ready(f"mounted {order.source}"))
     ready, mounted = os.pipe()
     if os.fork():
         os.close(mounted)
@@ -118,7 +118,7 @@ def _mount(given: argparse.Namespace) -> int:
         return 0 if os.read(ready, 1) else 1
     os.close(ready)
     os.setsid()
-    return serving.serve(order, lambda: _detach(mounted))
+    return mount_process.serve(order, lambda: _detach(mounted))
 
 
 def _check(order: Order) -> None:

@@ -5,6 +5,6 @@ from __future__ import annotations
 
 import sys
 
-from ctdbpy.cli.ctdbctl import main
+from ctdbpy.cli.ctdbctl.program import main
 
 sys.exit(main())

@@ -13,9 +13,9 @@ from collections.abc import Iterable, Iterator
 
 import click
 
-from ctdbpy.cli.ctdb.program import OPTION_LINES
-from ctdbpy.cli.ctdb.table import COMMANDS
-from ctdbpy.cli.ctdbctl import ctdbctl
+from ctdbpy.cli.compat.ctdb.program import OPTION_LINES
+from ctdbpy.cli.compat.ctdb.table import COMMANDS
+from ctdbpy.cli.ctdbctl.program import ctdbctl
 
 _LICENCE = '.\\" SPDX-License-Identifier: GPL-3.0-or-later'
 

@@ -3,3 +3,9 @@
 
 Start with `connection.Connection`, `nodes.Cluster` and `databases`. docs/client.md has an example and a list.
 """
+
+import sys
+
+from ctdbpy.client.aliases import AliasImporter
+
+sys.meta_path.append(AliasImporter())

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from ctdbpy.errors import ClientError, ProtocolError
-from ctdbpy.host.whole_files import put_in_place
+from ctdbpy.host.files.atomic import put_in_place
 from ctdbpy.store import bulk
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag

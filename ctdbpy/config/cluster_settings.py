@@ -8,13 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.addresses import host_has
-from ctdbpy.config.cluster_file import ClusterFile, ClusterNode, Given
-from ctdbpy.config.files import read_text
-from ctdbpy.config.public_addresses import PublicAddress
-from ctdbpy.config.settings import Settings
-from ctdbpy.config.table import SETTINGS
-from ctdbpy.config.values import (
+from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.parsing.values import (
     Context,
     Invalid,
     Quorum,
@@ -24,6 +20,10 @@ from ctdbpy.config.values import (
     read_log_location,
     read_script,
 )
+from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, Given
+from ctdbpy.config.schema.public_addresses import PublicAddress
+from ctdbpy.config.schema.settings import Settings
+from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
 

@@ -8,9 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ctdbpy.config.cluster_file import ClusterFile, ClusterNode, ScriptOption
 from ctdbpy.config.cluster_settings import own_node, public_addresses_for, settings_for, tunables_for
-from ctdbpy.config.fence_devices import Levels
 from ctdbpy.config.fences import (
     cluster_fence_problem,
     cluster_fences,
@@ -18,14 +16,16 @@ from ctdbpy.config.fences import (
     unusable_fencing,
     why_unusable,
 )
-from ctdbpy.config.files import read_text
-from ctdbpy.config.locks import lock_problem, own_disk
-from ctdbpy.config.nodes import NodeAddress, node_port
+from ctdbpy.config.legacy.upstream_files import UpstreamFiles
+from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.parsing.values import Quorum
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.public_addresses import PublicAddress, labels
-from ctdbpy.config.settings import Settings, place_of
-from ctdbpy.config.upstream_files import UpstreamFiles
-from ctdbpy.config.values import Quorum
+from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, ScriptOption
+from ctdbpy.config.schema.cluster_lock import lock_problem, own_disk
+from ctdbpy.config.schema.fence_devices import Levels
+from ctdbpy.config.schema.nodes import NodeAddress, node_port
+from ctdbpy.config.schema.public_addresses import PublicAddress, labels
+from ctdbpy.config.schema.settings import Settings, place_of
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
 
@@ -91,7 +91,7 @@ def load_cluster(text: str, source: str, paths: Paths, *, number: int | None = N
 
 def cluster_problems(text: str, source: str, paths: Paths) -> list[str]:
     """All mistakes in a cluster file as seen from this host, even if some of them hide others."""
-    from ctdbpy.config.cluster_reader import read_what_is_right
+    from ctdbpy.config.yaml.reader import read_what_is_right
 
     try:
         file, problems = read_what_is_right(text, source)
@@ -158,7 +158,7 @@ def load_cluster_nodes(paths: Paths) -> tuple[NodeAddress, ...]:
 
 def _read_cluster(text: str, source: str) -> ClusterFile:
     # Imported only here: YAML takes a tenth of the daemon's start, and upstream's files do not need it.
-    from ctdbpy.config.cluster_reader import read_cluster
+    from ctdbpy.config.yaml.reader import read_cluster
 
     return read_cluster(text, source)
 

@@ -7,14 +7,14 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.cluster_file import ClusterFile
 from ctdbpy.config.configuration import Configuration
-from ctdbpy.config.fence_devices import levels_text
-from ctdbpy.config.loglevels import LOG_LEVELS
-from ctdbpy.config.nodes import NodeAddress
-from ctdbpy.config.settings import Settings
-from ctdbpy.config.table import SETTINGS
-from ctdbpy.config.values import Quorum
+from ctdbpy.config.parsing.loglevels import LOG_LEVELS
+from ctdbpy.config.parsing.values import Quorum
+from ctdbpy.config.schema.cluster_file import ClusterFile
+from ctdbpy.config.schema.fence_devices import levels_text
+from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.settings import Settings
+from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.wire.link_security import LinkSecurity
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 

@@ -6,12 +6,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from ctdbpy.config.cluster_file import ClusterFile, ClusterNode
-from ctdbpy.config.fence_devices import FenceDevice, Kind, Levels
-from ctdbpy.config.nodes import NodeAddress
-from ctdbpy.config.settings import Settings
-from ctdbpy.config.storage import CEPHFS, FILE_SYSTEMS, driver_of
-from ctdbpy.config.values import Quorum
+from ctdbpy.config.parsing.values import Quorum
+from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
+from ctdbpy.config.schema.fence_devices import FenceDevice, Kind, Levels
+from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.settings import Settings
+from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, driver_of
 
 NEEDS_QUORUM: Final = (
     "it needs a quorum, or both sides of a split cluster run it; set 'cluster lock' or 'quorum' too"

@@ -8,7 +8,7 @@ import stat
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.files import FILE_BYTES_MAX, check_link, decode_text
+from ctdbpy.config.parsing.files import FILE_BYTES_MAX, check_link, decode_text
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.cluster_keys import ClusterKey, parse_keys
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.settings import Settings
+from ctdbpy.config.schema.settings import Settings
 from ctdbpy.errors import ConfigError
 from ctdbpy.values import immutable
 

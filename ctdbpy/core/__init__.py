@@ -16,5 +16,5 @@ of `effects`. The caller has to carry them out:
 `TimeElapsed` at `Node.deadline_s`, which may change with each step. If `step` raises an exception, the node
 cannot go on: end the process and start it anew.
 
-`ctdbpy.daemon.pump` does all this on a real host, `ctdbpy.sim.node` in the simulator.
+`ctdbpy.daemon.pump` does all this on a real host, `ctdbpy.sim.machine.node` in the simulator.
 """

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any, Final
 
-from ctdbpy.core import messages
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls import QUIET, RAW, TABLE
+from ctdbpy.core.controls import QUIET, RAW, TABLE, messages
+from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import (
     Defect,
     Disconnect,
@@ -83,10 +83,9 @@ from ctdbpy.core.inputs import (
     TraverseEnded,
 )
 from ctdbpy.core.messaging import notify
-from ctdbpy.core.moments import earliest
+from ctdbpy.core.messaging.requests import Reply, Request, refuse
 from ctdbpy.core.ports import Records
 from ctdbpy.core.records.revokes import revoke
-from ctdbpy.core.requests import Reply, Request, refuse
 from ctdbpy.core.routine import SETTLE_WITHIN_S, is_routine
 from ctdbpy.core.state import Client, Freeze, NodeConfig, State
 from ctdbpy.errors import CtdbpyError

@@ -13,14 +13,14 @@ from enum import Enum
 from typing import Final
 
 from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage
-from ctdbpy.core.facts import Disk, Hearing, Lease, LockFacts, Membership, SiteFacts, StorageFacts
 from ctdbpy.core.inputs import NodeAddress, PeerState, PublicAddress
-from ctdbpy.core.node_history import NodeHistory
-from ctdbpy.core.policies import policy_for
+from ctdbpy.core.model.facts import Disk, Hearing, Lease, LockFacts, Membership, SiteFacts, StorageFacts
+from ctdbpy.core.model.node_history import NodeHistory
+from ctdbpy.core.model.policies import policy_for
+from ctdbpy.core.model.roles import Leadership
 from ctdbpy.core.ports import Records
 from ctdbpy.core.quorum import Agreement, Rule
 from ctdbpy.core.quorum import Quorum as Quorum
-from ctdbpy.core.roles import Leadership
 from ctdbpy.values import immutable
 from ctdbpy.wire.constants import (
     BROADCAST_ACTIVE,

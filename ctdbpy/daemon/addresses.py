@@ -25,8 +25,8 @@ from ctdbpy.core.inputs import (
     LinkState,
     RivalSeen,
 )
-from ctdbpy.daemon.helper_process import HelperProcess, Restarts
-from ctdbpy.host.children import Children
+from ctdbpy.daemon.processes.helper_process import HelperProcess, Restarts
+from ctdbpy.host.process.children import Children
 from ctdbpy.wire.addresses import Connection, SockAddr
 
 log = logging.getLogger("ctdbpy.daemon")
@@ -105,7 +105,7 @@ class AddressHelper:
         self._restarts.started()
         # The helper must outlive the daemon, to remove the addresses. It ignores this signal.
         self._process = HelperProcess(
-            self._children, "ctdbpy.host.address_helper", death_signal=signal.SIGTERM
+            self._children, "ctdbpy.daemon.helpers.address_helper", death_signal=signal.SIGTERM
         )
         self._received = b""
         self._process.listen(self._read, self._ended)

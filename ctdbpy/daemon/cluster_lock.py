@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The helper processes that take, hold and check the cluster lock for the daemon.
 
-If the lock is a file, the helper is our own (`host.lock_helper`). One is started in advance, because starting
+If the lock is a file, the helper is our own (`daemon.helpers.lock_helper`). One is started in advance, because starting
 a process takes longer than locking. If the lock is `!PROGRAM ARGUMENTS`, the helper is that program, run
 without a shell. It writes one character to its standard output (0 held, 1 held by another node, 2 timeout, 3
 error) and holds the lock until it ends. It gets SIGTERM when it has to release the lock, and when the daemon
@@ -19,13 +19,13 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, Final
 
-from ctdbpy.config.locks import own_disk
+from ctdbpy.config.schema.cluster_lock import own_disk
 from ctdbpy.core.effects import TakeLock, WriteLockValue
 from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
-from ctdbpy.daemon.helper_process import HelperProcess
+from ctdbpy.daemon.helpers.lock_helper import HELD, LINE_BYTES_MAX
+from ctdbpy.daemon.processes.helper_process import HelperProcess
 from ctdbpy.errors import HostError
-from ctdbpy.host.children import Child, Children, split_command
-from ctdbpy.host.lock_helper import HELD, LINE_BYTES_MAX
+from ctdbpy.host.process.children import Child, Children, split_command
 from ctdbpy.wire.timeouts import LOCK_KEPT_S, link_allowance_s
 
 #: A daemon that has been stalled for StallLimit counts as dead. Its helper releases the lock this much later.
@@ -228,7 +228,7 @@ class ClusterLocks:
         return helper
 
     def _start_file_helper(self) -> _FileHelper:
-        process = HelperProcess(self._children, "ctdbpy.host.lock_helper")
+        process = HelperProcess(self._children, "ctdbpy.daemon.helpers.lock_helper")
         helper = _FileHelper(process)
         process.listen(partial(self._read, helper), partial(self._gone, helper))
         return helper

@@ -13,11 +13,11 @@ import sys
 from collections.abc import Sequence
 
 import ctdbpy
-from ctdbpy.config.loglevels import LOG_LEVELS, parse_log_level
+from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.daemon.start import run
-from ctdbpy.host.background import Background
-from ctdbpy.host.first_process import leave_first_process
-from ctdbpy.store.lifeline import set_name
+from ctdbpy.host.process.container_init import leave_first_process
+from ctdbpy.host.process.daemonize import Background
+from ctdbpy.store.workers.pdeathsig import set_name
 
 
 def main(argv: Sequence[str] | None = None) -> int:

@@ -20,15 +20,15 @@ from typing import Final
 from ctdbpy.core import inputs
 from ctdbpy.core.effects import UpdateGuard
 from ctdbpy.core.inputs import PeerState
-from ctdbpy.core.lease_watch import LeaseWatch
+from ctdbpy.core.membership.lease_watch import LeaseWatch
 from ctdbpy.core.state import NOBODY
-from ctdbpy.daemon.helper_process import HelperProcess, Restarts
-from ctdbpy.daemon.poller import Poller
-from ctdbpy.host.children import Children
+from ctdbpy.daemon.loop.poller import Poller
+from ctdbpy.daemon.processes.helper_process import HelperProcess, Restarts
+from ctdbpy.host.process.children import Children
 from ctdbpy.host.watchdog import disarm
-from ctdbpy.net import orders
-from ctdbpy.net.notices import decode
-from ctdbpy.net.orders import Carried, Hello, Words
+from ctdbpy.net.heartbeats import guard_ipc
+from ctdbpy.net.heartbeats.guard_ipc import Carried, Hello, Words
+from ctdbpy.net.heartbeats.notices import decode
 from ctdbpy.wire.cluster_keys import ClusterKey
 
 log = logging.getLogger("ctdbpy.daemon")
@@ -69,7 +69,7 @@ class Guard:
         """
         self._port = port
         self._send_by_link = send
-        self._hello = orders.pack_hello(Hello(pnn, port, realtime))
+        self._hello = guard_ipc.pack_hello(Hello(pnn, port, realtime))
         self._datagrams = datagrams
         self._watchdog_fd = watchdog_fd
         self._poller = poller
@@ -79,7 +79,7 @@ class Guard:
         self._addresses: dict[int, str] = {}
         self._limits = (100, 5, 2000, 60_000)
         self._told = UpdateGuard(0, NOBODY, (), False, 0)
-        self._keys = orders.pack_keys((), only_signed=False)
+        self._keys = guard_ipc.pack_keys((), only_signed=False)
         self._heard: set[int] = set()
         #: Nodes from which no UDP heartbeats arrive.
         self._blocked: set[int] = set()
@@ -176,7 +176,7 @@ class Guard:
 
     def use_keys(self, keys: tuple[ClusterKey, ...], *, only_signed: bool) -> None:
         """Sign heartbeats with the first of these keys, and accept all. only_signed: ignore unsigned ones."""
-        self._keys = orders.pack_keys(keys, only_signed=only_signed)
+        self._keys = guard_ipc.pack_keys(keys, only_signed=only_signed)
         self._send(self._keys)
 
     def tell(self, told: UpdateGuard) -> None:
@@ -193,7 +193,7 @@ class Guard:
     def hear(self, pnn: int, data: bytes) -> None:
         """Pass on a heartbeat that came over a node's link. It is dropped if the guard is slow to read."""
         if self._process is not None and not self._process.is_behind:
-            self._process.send(orders.pack_carried(Carried(pnn, data)))
+            self._process.send(guard_ipc.pack_carried(Carried(pnn, data)))
 
     # -- from the guard to the daemon --------------------------------------------------------
 
@@ -253,7 +253,7 @@ class Guard:
 
     def _start(self) -> None:
         self._restarts.started()
-        self._process = process = HelperProcess(self._children, "ctdbpy.guard")
+        self._process = process = HelperProcess(self._children, "ctdbpy.daemon.helpers.guard")
         # On a busy host, an ordinary process takes long to start, and this node is not heard meanwhile.
         with suppress(OSError):
             os.setpriority(os.PRIO_PROCESS, process.pid, os.getpriority(os.PRIO_PROCESS, 0))
@@ -267,7 +267,7 @@ class Guard:
 
     def _say_all(self) -> None:
         self._is_behind = False
-        heard = orders.pack_guarded(sorted(self._heard))
+        heard = guard_ipc.pack_guarded(sorted(self._heard))
         self._send(self._keys + self._peers() + self._limits_order() + heard + self._tell())
 
     def _ended(self, reason: str) -> None:
@@ -302,18 +302,18 @@ class Guard:
     # -- the socket --------------------------------------------------------------------------
 
     def _peers(self) -> bytes:
-        return orders.pack_peers(sorted(self._addresses.items()))
+        return guard_ipc.pack_peers(sorted(self._addresses.items()))
 
     def _limits_order(self) -> bytes:
         interval_ms, limit, stall_ms, unguarded_ms = self._limits
-        return orders.pack_limits(interval_ms * 1000, limit, stall_ms * 1000, unguarded_ms * 1000)
+        return guard_ipc.pack_limits(interval_ms * 1000, limit, stall_ms * 1000, unguarded_ms * 1000)
 
     def _tell(self) -> bytes:
         told = self._told
-        tell = orders.pack_tell(
+        tell = guard_ipc.pack_tell(
             told.needed, told.leader, told.linked, told.still, told.generation, told.keeps
         )
-        return orders.pack_far(told.far) + tell
+        return guard_ipc.pack_far(told.far) + tell
 
     def _send(self, data: bytes) -> None:
         if self._process is None:
@@ -331,5 +331,5 @@ class Guard:
     def _read(self, data: bytes) -> None:
         self._end_wait()
         self._received += data
-        for frame in orders.take_frames(self._received):
+        for frame in guard_ipc.take_frames(self._received):
             self._take(frame)

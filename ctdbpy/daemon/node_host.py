@@ -19,22 +19,22 @@ from typing import Any, Final
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.daemon.addresses import Addresses
-from ctdbpy.daemon.agreement_file import AgreementFile
 from ctdbpy.daemon.cluster_lock import ClusterLocks
-from ctdbpy.daemon.configuring import ConfigurationFiles
-from ctdbpy.daemon.disk_heartbeat import DiskHeartbeat
-from ctdbpy.daemon.event_socket import event_status
-from ctdbpy.daemon.events import COMPONENT, EventRunner, Order, Outcome, Run
-from ctdbpy.daemon.fences import Fences
+from ctdbpy.daemon.databases.worker_pool import Workers
+from ctdbpy.daemon.events.event_socket import event_status
+from ctdbpy.daemon.events.runner import COMPONENT, EventRunner, Order, Outcome, Run
+from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
+from ctdbpy.daemon.fencing.fences import Fences
+from ctdbpy.daemon.fencing.storage import Storage
+from ctdbpy.daemon.files.configuration import ConfigurationFiles
+from ctdbpy.daemon.files.history_file import HistoryFile
+from ctdbpy.daemon.files.key_file import KeyFile
+from ctdbpy.daemon.files.quorum_file import AgreementFile
 from ctdbpy.daemon.guard import Guard
-from ctdbpy.daemon.history_file import HistoryFile
-from ctdbpy.daemon.key_file import KeyFile
-from ctdbpy.daemon.storage import Storage
-from ctdbpy.daemon.workers import Workers
 from ctdbpy.errors import ConfigError, StoreError
-from ctdbpy.host.logs import python_level
-from ctdbpy.host.notify import Notifier
-from ctdbpy.net.links import Links
+from ctdbpy.host.logging.logs import python_level
+from ctdbpy.host.process.sd_notify import Notifier
+from ctdbpy.net.links.node_links import Links
 from ctdbpy.store.databases import Health
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.extensions import ConfigurationAction

@@ -15,15 +15,15 @@ import time
 from ctdbpy.core import inputs
 from ctdbpy.core.dispatch import carry_out
 from ctdbpy.core.node import Node
-from ctdbpy.daemon import poller as pollers
-from ctdbpy.daemon.locks import LockWaiters
+from ctdbpy.daemon.databases.lock_waiters import LockWaiters
+from ctdbpy.daemon.databases.records import LocalRecords
+from ctdbpy.daemon.loop import poller as pollers
+from ctdbpy.daemon.loop.poller import Poller
 from ctdbpy.daemon.node_host import NodeHost
-from ctdbpy.daemon.poller import Poller
-from ctdbpy.daemon.records import LocalRecords
+from ctdbpy.engine import engine as upcalls
 from ctdbpy.errors import HostError, ProtocolError
-from ctdbpy.host.processes import name_program
+from ctdbpy.host.process.descriptions import name_program
 from ctdbpy.host.unix_socket import peer_credentials
-from ctdbpy.store import engine as upcalls
 from ctdbpy.wire import packets
 from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS, SRVID_PROBE_PATH
 

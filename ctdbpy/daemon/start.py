@@ -25,64 +25,64 @@ from dataclasses import replace
 from typing import Final
 
 import ctdbpy
-from ctdbpy.config.addresses import host_has
 from ctdbpy.config.configuration import Configuration, load
+from ctdbpy.config.parsing.addresses import host_has
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.plausibility import mistakes_of
-from ctdbpy.config.storage import driver_of, failover_cost
+from ctdbpy.config.schema.storage import driver_of, failover_cost
+from ctdbpy.config.validation.plausibility import mistakes_of
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.node import Node
 from ctdbpy.core.quorum import Agreement, Quorum
 from ctdbpy.core.state import FoundDatabase, NodeConfig
 from ctdbpy.daemon.addresses import Addresses, AddressHelper, PretendedAddresses
-from ctdbpy.daemon.agreement_file import AgreementFile
 from ctdbpy.daemon.cluster_lock import ClusterLocks
-from ctdbpy.daemon.configuring import (
+from ctdbpy.daemon.databases.forks import Forks
+from ctdbpy.daemon.databases.lock_waiters import LockWaiters
+from ctdbpy.daemon.databases.long_waits import LongWaits
+from ctdbpy.daemon.databases.records import FileLayout, LocalRecords
+from ctdbpy.daemon.databases.worker_pool import Workers
+from ctdbpy.daemon.events.event_socket import EventSocket
+from ctdbpy.daemon.events.runner import DEBUG_LIMIT_S, EventRunner, script_environment
+from ctdbpy.daemon.fencing.devices import FenceDevices
+from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
+from ctdbpy.daemon.fencing.fencer import Fencer
+from ctdbpy.daemon.fencing.fences import Fences
+from ctdbpy.daemon.fencing.storage import Storage
+from ctdbpy.daemon.files.configuration import (
     ConfigurationFiles,
     core_nodes,
     core_public,
     offer_script_options,
     script_options,
 )
-from ctdbpy.daemon.disk_heartbeat import DiskHeartbeat
-from ctdbpy.daemon.event_numbers import first_number
-from ctdbpy.daemon.event_socket import EventSocket
-from ctdbpy.daemon.events import DEBUG_LIMIT_S, EventRunner, script_environment
-from ctdbpy.daemon.fence_devices import FenceDevices
-from ctdbpy.daemon.fencer import Fencer
-from ctdbpy.daemon.fences import Fences
-from ctdbpy.daemon.forks import Forks
+from ctdbpy.daemon.files.event_numbers import first_number
+from ctdbpy.daemon.files.history_file import HistoryFile
+from ctdbpy.daemon.files.key_file import KeyFile
+from ctdbpy.daemon.files.known_addresses import KnownAddresses
+from ctdbpy.daemon.files.quorum_file import AgreementFile
+from ctdbpy.daemon.files.rollback_file import restore_at_start
 from ctdbpy.daemon.guard import Guard
-from ctdbpy.daemon.history_file import HistoryFile
-from ctdbpy.daemon.key_file import KeyFile
-from ctdbpy.daemon.known_addresses import KnownAddresses
-from ctdbpy.daemon.locks import LockWaiters
-from ctdbpy.daemon.long_waits import LongWaits
+from ctdbpy.daemon.loop.poller import Poller
+from ctdbpy.daemon.loop.selector import EngineSelector
+from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.daemon.node_host import NodeHost
-from ctdbpy.daemon.poller import Poller
-from ctdbpy.daemon.previous_file import restore_at_start
-from ctdbpy.daemon.processes import keep_own_build
+from ctdbpy.daemon.processes.spawn import keep_own_build
 from ctdbpy.daemon.pump import Pump
-from ctdbpy.daemon.records import FileLayout, LocalRecords
-from ctdbpy.daemon.selector import EngineSelector
-from ctdbpy.daemon.storage import Storage
-from ctdbpy.daemon.tasks import Tasks
-from ctdbpy.daemon.workers import Workers
 from ctdbpy.errors import ConfigError, HostError, StoreError
-from ctdbpy.host.children import Children
-from ctdbpy.host.directories import RUN_MODE, ensure_directories
-from ctdbpy.host.first_process import leave_first_process
+from ctdbpy.host.files.directories import RUN_MODE, ensure_directories
 from ctdbpy.host.interface_script import skipped_code
-from ctdbpy.host.logs import NOTICE, Logs, python_level
-from ctdbpy.host.notify import Notifier
-from ctdbpy.host.pidfile import PidFile
-from ctdbpy.host.realtime import lock_memory, take_precedence
+from ctdbpy.host.logging.logs import NOTICE, Logs, python_level
+from ctdbpy.host.process.children import Children
+from ctdbpy.host.process.container_init import leave_first_process
+from ctdbpy.host.process.pidfile import PidFile
+from ctdbpy.host.process.realtime import lock_memory, take_precedence
+from ctdbpy.host.process.sd_notify import Notifier
 from ctdbpy.host.unix_socket import ListeningSocket, also_at
 from ctdbpy.host.watchdog import Watchdog, arm
-from ctdbpy.net.datagrams import bind_datagrams
-from ctdbpy.net.links import Links
-from ctdbpy.net.listening import listen_as_one_of
-from ctdbpy.net.tcp_info import unanswered
+from ctdbpy.net.heartbeats.udp_socket import bind_datagrams
+from ctdbpy.net.links.listener import listen_as_one_of
+from ctdbpy.net.links.node_links import Links
+from ctdbpy.net.links.tcp_info import unanswered
 from ctdbpy.store.databases import Health, persistent_files, unusable_files
 from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import U32

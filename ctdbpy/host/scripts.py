@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.children import Child, Children, Exit
+from ctdbpy.host.process.children import Child, Children, Exit
 from ctdbpy.values import immutable
 
 SUFFIX: Final = ".script"

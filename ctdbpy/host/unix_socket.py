@@ -11,7 +11,7 @@ import struct
 from pathlib import Path
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.processes import describe_process
+from ctdbpy.host.process.descriptions import describe_process
 from ctdbpy.values import immutable
 
 PATH_BYTES_MAX = 107

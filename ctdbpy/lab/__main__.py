@@ -11,8 +11,9 @@ import sys
 from collections.abc import Callable
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import places, services
+from ctdbpy.lab import services
 from ctdbpy.lab.lab import Lab
+from ctdbpy.lab.namespaces import state_dirs
 from ctdbpy.lab.stack import Stack, StackSpec, spec
 
 _NAME = "lab"
@@ -92,7 +93,7 @@ def _sh(arguments: argparse.Namespace) -> int:
 
 
 def _down(arguments: argparse.Namespace) -> int:
-    names = [place.name for place in places.every()] if arguments.all else [arguments.name]
+    names = [place.name for place in state_dirs.every()] if arguments.all else [arguments.name]
     for name in names:
         Lab.find(name).down()
         print(f"lab '{name}' is down")
@@ -120,7 +121,7 @@ def _delay(lab: Lab, arguments: argparse.Namespace) -> None:
 
 
 def _sweep(_arguments: argparse.Namespace) -> int:
-    for name in places.sweep():
+    for name in state_dirs.sweep():
         print(f"lab '{name}' was a leftover and is gone")
     return 0
 

@@ -22,8 +22,8 @@ from types import TracebackType
 from typing import IO, Any
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import kernel, places
-from ctdbpy.lab.places import ClusterMount, Layout, Place
+from ctdbpy.lab.namespaces import kernel, state_dirs
+from ctdbpy.lab.namespaces.state_dirs import ClusterMount, Layout, Place
 
 _BUILD_LIMIT_S = 60.0
 _SEND_NETWORK = (
@@ -37,7 +37,7 @@ _SHELL_TIMEOUT_S = 180.0
 _REPEAT_S = 0.3
 _MESSAGE_BYTES_MAX = 1 << 17
 _HOST_ENVIRONMENT = {
-    "PATH": f"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{places.TOOLS}",
+    "PATH": f"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{state_dirs.TOOLS}",
     "HOME": "/tmp",
     "LANG": "C.UTF-8",
     "TZ": "UTC",
@@ -135,9 +135,9 @@ class Lab:
     @classmethod
     def find(cls, name: str) -> Lab:
         """Return the lab with this name, which is up already. Raises `LabError` if there is none."""
-        place = places.find(name)
+        place = state_dirs.find(name)
         if place is None:
-            known = ", ".join(each.name for each in places.every()) or "none"
+            known = ", ".join(each.name for each in state_dirs.every()) or "none"
             raise LabError(f"cannot find lab '{name}': it is not up (labs: {known}; build one with 'up N')")
         lab = cls(name, **asdict(place.layout()), stays_up=True)
         lab._place = place
@@ -164,13 +164,13 @@ class Lab:
         """Build the lab and boot every host. If that fails, raises `LabError` and leaves nothing behind."""
         if os.geteuid() != 0:
             raise LabError("cannot build a lab: namespaces need root (run it as root)")
-        place = places.create(self.name, on_disk=self._is_on_disk)
+        place = state_dirs.create(self.name, on_disk=self._is_on_disk)
         place.write_layout(self.layout)
         ready_read, ready_write = os.pipe()
         argv = [
             sys.executable,
             "-m",
-            "ctdbpy.lab.keeper",
+            "ctdbpy.lab.namespaces.supervisor",
             place.name,
             str(place.root),
             "0" if self.stays_up else str(os.getpid()),
@@ -217,8 +217,8 @@ class Lab:
             keeping = place.keeping()
             if keeping is not None and keeping.keeper.is_alive():
                 _ask(place, {"deed": "down"})
-                places.end_keeper(keeping.keeper, patience_s=_END_LIMIT_S)
-        places.remove(place)
+                state_dirs.end_keeper(keeping.keeper, patience_s=_END_LIMIT_S)
+        state_dirs.remove(place)
 
     def status(self) -> list[dict[str, Any]]:
         """One row per host: name, power (on, off, frozen), addresses and cuts by side, processes."""
@@ -340,7 +340,7 @@ class Lab:
         """Return where a host's own file (`inside`: /etc/…, /run/…, /cluster/…) is seen from outside."""
         if (inside == "/cluster" or inside.startswith("/cluster/")) and self.layout.cluster != "empty":
             return self._up().cluster / inside[len("/cluster") :].lstrip("/")
-        for part in places.KEPT_PARTS + places.LOST_PARTS:
+        for part in state_dirs.KEPT_PARTS + state_dirs.LOST_PARTS:
             if inside == part or inside.startswith(f"{part}/"):
                 return self._up().disk(host) / inside[1:]
         raise LabError(

@@ -18,7 +18,7 @@ from ctdbpy.net.kernel cimport (
     CLOCK_MONOTONIC, EPOLL_CTL_ADD, EPOLLIN, MSG_DONTWAIT, MSG_NOSIGNAL, clock_gettime, close, epoll_create1,
     epoll_ctl, epoll_event, epoll_wait, recv, send, timespec,
 )
-from ctdbpy.store.engine_types cimport load32, load64, store32, store64
+from ctdbpy.engine.engine_types cimport load32, load64, store32, store64
 from ctdbpy.store.libtdb cimport TDB_DATA, tdb_chainlock, tdb_chainunlock, tdb_parse_record, tdb_store
 from ctdbpy.store.tdb cimport Tdb
 

@@ -16,8 +16,8 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services import checks
-from ctdbpy.services.event import SERVICES, Event
+from ctdbpy.services.runtime import checks
+from ctdbpy.services.runtime.event import SERVICES, Event
 
 #: The `monitor` of these services is a health check. The others also configure the node there, so that their
 #: own errors are faults.

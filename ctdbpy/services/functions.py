@@ -12,8 +12,8 @@ from __future__ import annotations
 import shlex
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import configured
-from ctdbpy.services.event import Event
+from ctdbpy.services.runtime import configured
+from ctdbpy.services.runtime.event import Event
 
 
 def run(event: Event) -> None:
@@ -27,11 +27,11 @@ def run(event: Event) -> None:
             event.answers.append(_setting(event, section, option))
         case "kill-connections", (address,):
             # Imported here, because only two of the functions need it.
-            from ctdbpy.services import connections
+            from ctdbpy.services.runtime import connections
 
             connections.kill(address)
         case "update-tickles", arguments if all(map(str.isdecimal, arguments)) and len(arguments) < 2:
-            from ctdbpy.services import connections
+            from ctdbpy.services.runtime import connections
 
             connections.update_tickles(event, *map(int, arguments))
         case _:

@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
-from ctdbpy.host import lock_helper
+from ctdbpy.daemon.helpers import lock_helper
 
 HELD: Final = "0"
 CONTENDED: Final = "1"

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.sim import runs, scenarios
-from ctdbpy.sim.bad_nodes import KINDS
+from ctdbpy.sim.faults.bad_nodes import KINDS
 
 #: At most this many failures are printed in full.
 SHOWN_MAX: Final = 10

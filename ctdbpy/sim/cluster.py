@@ -13,8 +13,11 @@ from typing import Final
 
 from ctdbpy.core import inputs
 from ctdbpy.core.state import Quorum
-from ctdbpy.sim.bad_nodes import BadNode
-from ctdbpy.sim.checkers import (
+from ctdbpy.sim.checkers.connections import NoHealthyClientCutOff
+from ctdbpy.sim.checkers.database_histories import history_referee
+from ctdbpy.sim.checkers.fencing import fence_referee
+from ctdbpy.sim.checkers.history import Change, Copies, Generation, History, counters_in
+from ctdbpy.sim.checkers.invariants import (
     Checker,
     ClientsAnswered,
     ComesToRest,
@@ -23,25 +26,22 @@ from ctdbpy.sim.checkers import (
     TransactionsLast,
     referee,
 )
-from ctdbpy.sim.client_checkers import NoHealthyClientCutOff
-from ctdbpy.sim.clients import OWN_THINK_S, Client, Program, own_key
-from ctdbpy.sim.disks import SharedDisk
-from ctdbpy.sim.faults import Faults
-from ctdbpy.sim.fence_checkers import fence_referee
-from ctdbpy.sim.history import Change, Copies, Generation, History, counters_in
-from ctdbpy.sim.history_checkers import history_referee
-from ctdbpy.sim.hosts import INTERFACE
-from ctdbpy.sim.locks import ClusterLock
-from ctdbpy.sim.nesting import NestingClient, NestingTransactor, NoDeadlock
-from ctdbpy.sim.network import Network
-from ctdbpy.sim.node import SimNode
-from ctdbpy.sim.power import PowerSwitch
-from ctdbpy.sim.pushes import NoLostPushes, Pusher
-from ctdbpy.sim.resizing import Administrator
-from ctdbpy.sim.services import Services
-from ctdbpy.sim.site_checkers import FreshTransactions, NeverOlder, ShutOutForGood
-from ctdbpy.sim.transactions import PERSISTENT as PERSISTENT
-from ctdbpy.sim.transactions import LockingTransactor, Transactor, Turn
+from ctdbpy.sim.checkers.sites import FreshTransactions, NeverOlder, ShutOutForGood
+from ctdbpy.sim.faults.bad_nodes import BadNode
+from ctdbpy.sim.faults.injector import Faults
+from ctdbpy.sim.faults.resizing import Administrator
+from ctdbpy.sim.faults.services import Services
+from ctdbpy.sim.machine.addresses import INTERFACE
+from ctdbpy.sim.machine.disks import SharedDisk
+from ctdbpy.sim.machine.locks import ClusterLock
+from ctdbpy.sim.machine.network import Network
+from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.power import PowerSwitch
+from ctdbpy.sim.workloads.clients import OWN_THINK_S, Client, Program, own_key
+from ctdbpy.sim.workloads.nesting import NestingClient, NestingTransactor, NoDeadlock
+from ctdbpy.sim.workloads.pushes import NoLostPushes, Pusher
+from ctdbpy.sim.workloads.transactions import PERSISTENT as PERSISTENT
+from ctdbpy.sim.workloads.transactions import LockingTransactor, Transactor, Turn
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32

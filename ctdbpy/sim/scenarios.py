@@ -29,7 +29,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.sim.cluster import Cluster
-from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.world import START_S
 from ctdbpy.wire.constants import NodeFlag, RunState
 

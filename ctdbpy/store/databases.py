@@ -17,7 +17,7 @@ from typing import Final
 from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
 from ctdbpy.store.chains import are_empty, chain_starts
-from ctdbpy.store.disks import need_room
+from ctdbpy.store.disk_errors import need_room
 from ctdbpy.store.tdb import (
     CLEAR_IF_FIRST,
     DEFAULT,

@@ -23,7 +23,7 @@ from typing import Final
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk
-from ctdbpy.store.disks import sync_path
+from ctdbpy.store.disk_errors import sync_path
 from ctdbpy.store.tdb import NOSYNC, Tdb
 
 _HEAD: Final = struct.Struct("=II")

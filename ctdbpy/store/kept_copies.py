@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk
-from ctdbpy.store.disks import sync_path
+from ctdbpy.store.disk_errors import sync_path
 from ctdbpy.store.tdb import NOSYNC, Tdb
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy
 
 from ctdbpy.store cimport libtdb
-from ctdbpy.store.complaints cimport clear_errno, ctdbpy_log, ctdbpy_log_message
+from ctdbpy.store.tdb_log cimport clear_errno, ctdbpy_log, ctdbpy_log_message
 from ctdbpy.store.libtdb cimport TDB_DATA, TDB_ERROR, tdb_context
 from ctdbpy.store.packed cimport Packed, get32, put, put32, release, reserve
 

@@ -16,7 +16,7 @@ from ctdbpy.wire.codecs import Numbers, Structure
 
 #: `Silence.watchdog_ms` of a node that the answering one has not been linked with since it started.
 UNKNOWN_WATCHDOG: Final = 0xFFFFFFFF
-#: The beginning of the leader's trouble while it waits for fencing. `client.verdict` looks for it.
+#: The beginning of the leader's trouble while it waits for fencing. `admin.health.verdict` looks for it.
 WAITS_FOR_FENCING: Final = "the cluster waits until node {pnn} is fenced"
 
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The history of a persistent or replicated database, and what a node reports about its copy.
 
-`core.records.descent` compares them.
+`core.records.ancestry` compares them.
 
 Source: docs/protocol.md, "Own controls and messages"; docs/decisions/024.
 """

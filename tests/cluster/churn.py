@@ -325,11 +325,11 @@ class Churn:
 
     def kill_helper(self, host: str) -> None:
         """Kill the process that holds the addresses."""
-        self._kill(host, "ctdbpy.host.address_helper")
+        self._kill(host, "ctdbpy.daemon.helpers.address_helper")
 
     def kill_guard(self, host: str) -> None:
         """Kill the process that hears heartbeats."""
-        self._kill(host, "ctdbpy.guard")
+        self._kill(host, "ctdbpy.daemon.helpers.guard")
 
     def _kill(self, host: str, module: str) -> None:
         def is_done() -> bool:

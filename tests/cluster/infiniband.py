@@ -14,8 +14,8 @@ import subprocess
 from dataclasses import replace
 from typing import Final
 
-from ctdbpy.host import netlink, raw_packets
-from ctdbpy.host.announcements import Announcer, bytes_of
+from ctdbpy.host.ip import netlink, raw_packets
+from ctdbpy.host.ip.announcements import Announcer, bytes_of
 
 CARD: Final = bytes.fromhex("80000208fe80000000000000f452140300be8f71")
 BROADCAST: Final = bytes.fromhex("00ffffffff12401bffff000000000000ffffffff")

@@ -15,8 +15,8 @@ import socket
 import sys
 import threading
 
-from ctdbpy.services import nlm_forwarding
-from ctdbpy.services.nlm_forwarding import Forwarding
+from ctdbpy.services.nfs.locking import nlm_forwarding
+from ctdbpy.services.nfs.locking.nlm_forwarding import Forwarding
 
 PORT = 599
 _LIMIT_S = 0.5

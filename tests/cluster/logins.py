@@ -6,7 +6,8 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from ctdbpy.lab import Lab, places, wait_until
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.namespaces import state_dirs
 
 _CLIENT = """\
 Host *
@@ -20,7 +21,7 @@ HostKey /etc/ssh/lab_host
 AuthorizedKeysFile /etc/ssh/lab_allowed
 PermitRootLogin yes
 PidFile none
-SetEnv PATH=/usr/sbin:/usr/bin:/sbin:/bin:{places.TOOLS}
+SetEnv PATH=/usr/sbin:/usr/bin:/sbin:/bin:{state_dirs.TOOLS}
 """
 
 

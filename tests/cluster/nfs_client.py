@@ -31,8 +31,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.net import oncrpc
-from ctdbpy.net.oncrpc import Service, Xdr, opaque, uint
+from ctdbpy.net.rpc import oncrpc
+from ctdbpy.net.rpc.oncrpc import Service, Xdr, opaque, uint
 
 _NFS: Final = Service("nfs", oncrpc.NFS, 3, 2049)
 _MOUNT: Final = Service("mountd", oncrpc.MOUNT, 3)

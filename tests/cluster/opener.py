@@ -17,7 +17,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import closing, suppress
 
-from ctdbpy.lab import smb
+from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, USER
 
 _RECONNECT_S = 0.1

@@ -14,7 +14,7 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor, as_completed
 
-from ctdbpy.lab import smb
+from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, USER
 
 _PACE_S = 0.2

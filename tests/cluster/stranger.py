@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from ctdbpy.net.heartbeats import Heartbeats
-from ctdbpy.net.tls import TlsConnection
+from ctdbpy.net.heartbeats.protocol import Heartbeats
+from ctdbpy.net.links.tls import TlsConnection
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import ControlFlag
 from ctdbpy.wire.controls import Control

@@ -24,10 +24,10 @@ from typing import Final
 from ctdbpy.core import inputs
 from ctdbpy.core.effects import PutAddress
 from ctdbpy.daemon.addresses import AddressHelper
-from ctdbpy.host import connections
-from ctdbpy.host.announcements import bytes_of
-from ctdbpy.host.children import Children
-from ctdbpy.host.netlink import Netlink
+from ctdbpy.host.ip import connections
+from ctdbpy.host.ip.announcements import bytes_of
+from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.host.process.children import Children
 
 _ALL_FRAMES: Final = 3
 

@@ -20,8 +20,8 @@ import pytest
 
 from ctdbpy.core.inputs import HostAddress, HostSeen
 from ctdbpy.daemon.addresses import parse_seen
-from ctdbpy.host.announcements import bytes_of
-from ctdbpy.host.raw_packets import ArpKind
+from ctdbpy.host.ip.announcements import bytes_of
+from ctdbpy.host.ip.raw_packets import ArpKind
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.lab import HostProcess
 from tests.cluster import infiniband
@@ -86,7 +86,7 @@ class Holder(Talk):
     """An address helper on a host, and the state that it reported last."""
 
     def __init__(self, lab: Lab, host: str, under: tuple[str, ...] = ()) -> None:
-        super().__init__(lab, host, "ctdbpy.host.address_helper", "0", hears=True, under=under)
+        super().__init__(lab, host, "ctdbpy.daemon.helpers.address_helper", "0", hears=True, under=under)
         self._deed = 0
         self.seen: HostSeen = self.see()
 

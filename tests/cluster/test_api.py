@@ -14,8 +14,8 @@ import pytest
 import yaml
 from google.protobuf import descriptor_pb2, descriptor_pool
 
+from ctdbpy.admin.remote.messages import message_class, new_message
 from ctdbpy.api.client import Client
-from ctdbpy.client.remote.messages import message_class, new_message
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster

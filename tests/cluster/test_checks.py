@@ -98,7 +98,9 @@ def test_a_renamed_share_is_a_warning_and_a_read_only_one_a_fault(lab: Lab) -> N
     lab.shell("n0", "mv /cluster/share /cluster/renamed")
     trouble = "50.samba: cannot reach the share directory '/cluster/share'"
     node.wait_logged(trouble.replace(": ", ": TROUBLE: "))
-    status = f"PYTHONPATH={ROOT} {sys.executable} -c 'from ctdbpy.cli.ctdbctl import main; main()' status"
+    status = (
+        f"PYTHONPATH={ROOT} {sys.executable} -c 'from ctdbpy.cli.ctdbctl.program import main; main()' status"
+    )
     assert node.run(status).stdout.startswith(f"WARNING: node 0: {trouble}")
     assert node.cluster.tool("n0", "nodestatus").returncode == 0
     lab.shell("n0", "mv /cluster/renamed /cluster/share; mount -o remount,bind,ro /cluster")

@@ -14,7 +14,7 @@ from unittest import mock
 
 import pytest
 
-from ctdbpy.cli.ctdbctl import main
+from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.client.connection import DEFAULT_SOCKET
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from ctdbpy.lab import places
+from ctdbpy.lab.namespaces import state_dirs
 
 _TEN_MINUTES_S = 600
 
@@ -25,7 +25,7 @@ def _demo(*arguments: str, limit_s: float) -> str:
         check=False,
     )
     print(done.stdout, done.stderr, sep="\n")
-    assert places.find(name) is None, "it has taken everything down"
+    assert state_dirs.find(name) is None, "it has taken everything down"
     # The demo reports how long clients waited. On a busy machine these times prove nothing.
     wrong = [
         line for line in done.stdout.splitlines() if line.startswith("   NO") and "had to wait" not in line

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.drain import Progress, Step, drain, resume
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.drain import Progress, Step, drain, resume
 from ctdbpy.errors import ClientError
 from ctdbpy.lab import HostProcess, Lab, wait_until
 from ctdbpy.lab.services import Cluster

@@ -15,7 +15,7 @@ from typing import Any, Final
 import pytest
 
 from ctdbpy.client.connection import DEFAULT_SOCKET, Connection
-from ctdbpy.config.iscsi_targets import parse
+from ctdbpy.config.services.iscsi_targets import parse
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.lab import HostProcess
 from ctdbpy.lab.services import Cluster

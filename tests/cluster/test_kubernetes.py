@@ -25,8 +25,8 @@ OWN_WORDS: Final = {"192.0.2.1": "10.78.0.20", "eth0": "pub0"}
 #: The package has these programs there (packaging/build). A lab has those of Debian.
 PROGRAMS: Final = {
     "/usr/sbin/ctdbd": "ctdbpy.daemon.ctdbd:main",
-    "/usr/bin/ltdbtool": "ctdbpy.cli.ltdbtool:main",
-    "/usr/bin/ctdb": "ctdbpy.cli.ctdb.program:start",
+    "/usr/bin/ltdbtool": "ctdbpy.cli.compat.ltdbtool:main",
+    "/usr/bin/ctdb": "ctdbpy.cli.compat.ctdb.program:start",
 }
 #: sambacc needs the distribution's Python, which has Samba's modules.
 _START: Final = (

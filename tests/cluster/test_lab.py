@@ -15,7 +15,8 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import Lab, places, power, wait_until
+from ctdbpy.lab import Lab, power, wait_until
+from ctdbpy.lab.namespaces import state_dirs
 
 _ROOT = Path(__file__).resolve().parents[2]
 _LOCK_AND_STAY = """
@@ -52,20 +53,20 @@ def _family(pid: int) -> list[int]:
     return family
 
 
-def _processes(keeping: places.Keeping) -> list[places.Actor]:
+def _processes(keeping: state_dirs.Keeping) -> list[state_dirs.Actor]:
     """The keeper and every process of its lab.
 
     The lab's namespaces last exactly as long as these processes.
     """
-    found = [places.Actor.of(pid) for pid in _family(keeping.keeper.pid)]
+    found = [state_dirs.Actor.of(pid) for pid in _family(keeping.keeper.pid)]
     networks = {os.readlink(f"/proc/{actor.pid}/ns/net") for actor in found}
     assert len(found) > len(networks) >= 3, "keeper, switch and each host; the keeper stays in ours"
     return found
 
 
-def _wait_gone(processes: list[places.Actor]) -> None:
+def _wait_gone(processes: list[state_dirs.Actor]) -> None:
     for actor in processes:
-        assert places.wait_gone(actor, timeout_s=20), f"process {actor.pid} is left"
+        assert state_dirs.wait_gone(actor, timeout_s=20), f"process {actor.pid} is left"
 
 
 def _mounts() -> str:
@@ -388,7 +389,7 @@ def test_a_killed_owner_leaves_nothing() -> None:
         place, keeping = _place_of(name)
         own = _processes(keeping)
         owner.kill()
-        assert places.wait_gone(keeping.keeper, timeout_s=20)
+        assert state_dirs.wait_gone(keeping.keeper, timeout_s=20)
         assert not place.root.exists()
         _wait_gone(own)
 
@@ -398,12 +399,12 @@ def test_a_killed_keeper_takes_the_lab_with_it_and_sweep_removes_the_rest() -> N
     with _owner() as (_, name):
         place, keeping = _place_of(name)
         own = _processes(keeping)
-        assert name not in places.sweep(), "a lab in use is no leftover"
+        assert name not in state_dirs.sweep(), "a lab in use is no leftover"
         os.kill(keeping.keeper.pid, signal.SIGKILL)
-        assert places.wait_gone(keeping.keeper, timeout_s=20)
+        assert state_dirs.wait_gone(keeping.keeper, timeout_s=20)
         _wait_gone(own)
         assert place.root.exists()
-        assert name in places.sweep()
+        assert name in state_dirs.sweep()
         assert not place.root.exists()
 
 
@@ -449,8 +450,8 @@ def _owner() -> Iterator[tuple[subprocess.Popen[str], str]]:
             owner.kill()
 
 
-def _place_of(name: str) -> tuple[places.Place, places.Keeping]:
-    place = places.find(name)
+def _place_of(name: str) -> tuple[state_dirs.Place, state_dirs.Keeping]:
+    place = state_dirs.find(name)
     assert place is not None
     keeping = place.keeping()
     assert keeping is not None

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from ctdbpy.admin.health.snapshot import look
+from ctdbpy.admin.health.verdict import Cause, judge
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.sight import look
-from ctdbpy.client.verdict import Cause, judge
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.wire.controls import Control

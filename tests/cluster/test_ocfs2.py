@@ -21,8 +21,8 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.host.ocfs2_heartbeats import read_beats, region_on
 from ctdbpy.lab import Lab
+from ctdbpy.services.storage.ocfs2.heartbeats import read_beats, region_on
 from tests.cluster.file_systems import PLACE
 from tests.cluster.guest import Guest
 

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.remote.credentials import Credentials
+from ctdbpy.admin.remote.targets import PORT
 from ctdbpy.client.connection import DEFAULT_SOCKET
-from ctdbpy.client.remote.credentials import Credentials
-from ctdbpy.client.remote.targets import PORT
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import PATIENT, Cluster
 from tests.cluster.browser import Browser

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 #: A client that has sent a request, and a slow server at the address that leaves.
 SCRIPT = """
 import select, socket, subprocess, time
-from ctdbpy.host.partings import Partings
+from ctdbpy.host.ip.connection_drain import Partings
 
 subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 address = socket.inet_aton("127.0.0.1")

@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from ctdbpy.lab import smb
+from ctdbpy.lab.clients import smb
 from tests.cluster.logins import allow_logins
 from tests.cluster.sambas import NEWEST, OLDEST
 from tests.cluster.transparent import Bystander, assert_locked_and_close, client_of, nas, open_locked, reclaim

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.qualify import table
+from ctdbpy.admin.qualify.actions.isolation import TABLE
+from ctdbpy.admin.qualify.context import Pace
+from ctdbpy.admin.qualify.pool import Crew
+from ctdbpy.admin.qualify.report import Outcome, Report, Result, Verdict
+from ctdbpy.admin.qualify.run import PREFIX, Options, run
 from ctdbpy.lab import Lab, wait_until
-from ctdbpy.qualify import table
-from ctdbpy.qualify.crew import Crew
-from ctdbpy.qualify.deeds.cutting import TABLE
-from ctdbpy.qualify.report import Outcome, Report, Result, Verdict
-from ctdbpy.qualify.run import PREFIX, Options, run
-from ctdbpy.qualify.stage import Pace
 from tests.cluster.file_systems import PLACE, mount_broken, shell
 from tests.cluster.logins import allow_logins
 

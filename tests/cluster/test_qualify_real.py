@@ -14,13 +14,13 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.qualify.context import QUICK
+from ctdbpy.admin.qualify.report import Outcome, Report, Verdict
+from ctdbpy.admin.qualify.run import PREFIX, Options, run
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
 from ctdbpy.lab.stack import images
 from ctdbpy.lab.stack.storage import GLUSTER_COHERENT, GLUSTER_MOUNT, CephFs
-from ctdbpy.qualify.report import Outcome, Report, Verdict
-from ctdbpy.qualify.run import PREFIX, Options, run
-from ctdbpy.qualify.stage import QUICK
 from tests.cluster.file_systems import (
     PLACE,
     mount_gluster,

@@ -36,7 +36,7 @@ PARAMETERS = {
 #: As packages install them: the agent finds daemon and tool by their paths.
 PROGRAMS = {
     "/usr/sbin/ctdbd": "ctdbpy.daemon.ctdbd:main",
-    "/usr/bin/ctdb": "ctdbpy.cli.ctdb.program:start",
+    "/usr/bin/ctdb": "ctdbpy.cli.compat.ctdb.program:start",
 }
 
 

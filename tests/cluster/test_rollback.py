@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from ctdbpy.admin.commands import configuration
 from ctdbpy.client import nodes
-from ctdbpy.client.commands import configuration
 from ctdbpy.client.connection import Connection
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from benchmarks.site_stage import LOGIN, MAIN, REMOTE, SiteStage, finish, site_stage
-from ctdbpy.lab import smb
+from ctdbpy.lab.clients import smb
 from ctdbpy.lab.waiting import wait_until
 
 LIMIT_S = 60.0

@@ -11,9 +11,9 @@ from contextlib import contextmanager
 
 import pytest
 
+from ctdbpy.admin.qualify.remedies import remedy
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.stack import Stack, StackSpec
-from ctdbpy.qualify.remedies import remedy
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

@@ -29,7 +29,7 @@ _RELEASE_WITHOUT_TERMS = "2f96ca836264275a06cdae771e29f60b1dc5e2ef"
 _ADDRESSES = [f"10.78.0.{number}" for number in range(200, 203)]
 _SCRIPT = '#!/bin/sh\necho "$1" >>/tmp/events\n'
 #: Helpers that always run. The daemon starts others when there is work for them.
-_HELPERS = frozenset({"ctdbpy.guard", "ctdbpy.host.address_helper"})
+_HELPERS = frozenset({"ctdbpy.daemon.helpers.guard", "ctdbpy.daemon.helpers.address_helper"})
 
 
 def _install(package: Path, target: Path) -> None:

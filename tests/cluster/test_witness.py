@@ -9,7 +9,7 @@ from contextlib import closing
 
 import pytest
 
-from ctdbpy.lab.witness import Notice, WitnessClient
+from ctdbpy.lab.clients.witness import Notice, WitnessClient
 from tests.cluster.transparent import address_of, assert_locked_and_close, client_of, nas, open_locked
 
 # The first run downloads a Debian, and builds the package for it.

@@ -11,8 +11,9 @@ from contextlib import closing, contextmanager
 import pytest
 from impacket import nt_errors
 
-from ctdbpy.lab import smb, wait_until
-from ctdbpy.lab.handles import HandleClient
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.clients import smb
+from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.stack import Stack, StackSpec
 from tests.cluster.sambas import NEWEST
 

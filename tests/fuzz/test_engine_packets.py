@@ -12,8 +12,8 @@ import random
 from collections.abc import Iterator
 from pathlib import Path
 
-from ctdbpy.store import engine as upcalls
-from ctdbpy.store.engine import Engine
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.engine.engine import Engine
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import CallId, DbFlag

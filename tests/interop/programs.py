@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from unittest import mock
 
-from ctdbpy.cli.ctdb.program import main
+from ctdbpy.cli.compat.ctdb.program import main
 from tests.interop.masks import masked
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
@@ -39,7 +39,9 @@ class Talk:
         bin_.mkdir(parents=True)
         if program == "ours":
             wrapper = bin_ / "ctdb"
-            wrapper.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m ctdbpy.cli.ctdb "$@"\n')
+            wrapper.write_text(
+                f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m ctdbpy.cli.compat.ctdb "$@"\n'
+            )
             wrapper.chmod(0o755)
         self._path = f"{bin_}:{os.environ['PATH']}"
 

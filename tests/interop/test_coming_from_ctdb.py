@@ -14,8 +14,8 @@ from unittest import mock
 
 import pytest
 
-from ctdbpy.cli.ctdb.table import COMMANDS
-from ctdbpy.cli.ctdbctl import main
+from ctdbpy.cli.compat.ctdb.table import COMMANDS
+from ctdbpy.cli.ctdbctl.program import main
 from tests.interop.programs import in_process
 from tests.interop.test_program import clusters
 from tests.unit.daemon.conftest import LIMIT_S, Daemon

@@ -91,7 +91,7 @@ def _say(program: list[str], line: str, environ: dict[str, str]) -> tuple[int, s
 
 @pytest.mark.parametrize("line", tiers(LINES, long=set(LINES) - _IN_THE_GATE))
 def test_both_onnodes_do_the_same(line: str, environ: dict[str, str]) -> None:
-    ours = _say([sys.executable, "-m", "ctdbpy.cli.onnode"], line, environ)
+    ours = _say([sys.executable, "-m", "ctdbpy.cli.compat.onnode"], line, environ)
     assert ours == _say(["/usr/bin/onnode"], line, environ)
 
 
@@ -117,5 +117,7 @@ def test_ours_finds_the_nodes_that_the_daemon_finds(
     (tmp_path / "list").write_text("#!/bin/sh\nprintf '192.0.2.1\\n#\\n192.0.2.3\\n'\n")
     (tmp_path / "list").chmod(0o755)
     (tmp_path / name).write_text(text.replace("BASE", str(tmp_path)))
-    said = _say([sys.executable, "-m", "ctdbpy.cli.onnode"], "-q 0,2 id", environ | {"CTDB_TEST_MODE": "1"})
+    said = _say(
+        [sys.executable, "-m", "ctdbpy.cli.compat.onnode"], "-q 0,2 id", environ | {"CTDB_TEST_MODE": "1"}
+    )
     assert said == (0, "to 192.0.2.1 (closed): id\nto 192.0.2.3 (closed): id")

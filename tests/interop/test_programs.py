@@ -39,7 +39,7 @@ def both(program: str, *arguments: str, directory: Path) -> list[tuple[int, str,
     return ended
 
 
-_OURS: Final = "import sys; from ctdbpy.cli.{0} import main; sys.exit(main())"
+_OURS: Final = "import sys; from ctdbpy.cli.compat.{0} import main; sys.exit(main())"
 
 
 @pytest.fixture

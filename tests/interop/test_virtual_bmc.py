@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.net.fence_orders import Deed, Stop
+from ctdbpy.daemon.helpers.fencer.ipc import Deed, Stop
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.fencer import conftest
 from tests.unit.fencer.conftest import EXPIRING_S, SECRET, Box, free_port, ipmi, run_box

@@ -126,7 +126,7 @@ TEXT
         rm -f "$stage/bin/ctdb"
         cat >"$stage/bin/ctdb" <<'TEXT'
 #!/bin/sh
-PYTHONPATH=$CTDBPY_PATH exec "$CTDBPY_PYTHON" -m ctdbpy.cli.ctdb "$@"
+PYTHONPATH=$CTDBPY_PATH exec "$CTDBPY_PYTHON" -m ctdbpy.cli.compat.ctdb "$@"
 TEXT
         chmod +x "$stage/bin/ctdb"
         ;;
@@ -137,7 +137,7 @@ TEXT
         rm -f "$ONNODE"
         cat >"$ONNODE" <<'TEXT'
 #!/bin/sh
-PYTHONPATH=$CTDBPY_PATH exec "$CTDBPY_PYTHON" -m ctdbpy.cli.onnode "$@"
+PYTHONPATH=$CTDBPY_PATH exec "$CTDBPY_PYTHON" -m ctdbpy.cli.compat.onnode "$@"
 TEXT
         chmod +x "$ONNODE"
         ;;

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.core.leader import sources, stale_copies
-from ctdbpy.core.records import descent
+from ctdbpy.core.records import ancestry
 from ctdbpy.core.records.histories import Histories
+from ctdbpy.core.recovery import sources, stale_copies
 
 
 async def _done(*_arguments):
@@ -34,4 +34,4 @@ def a_booted_node_does_not_wait(patch: pytest.MonkeyPatch) -> None:
 
 
 def an_ancestor_is_kept(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(descent, "_covers", lambda *_arguments: False)
+    patch.setattr(ancestry, "_covers", lambda *_arguments: False)

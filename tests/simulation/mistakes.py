@@ -10,54 +10,54 @@ import pytest
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.effects import JobKind, StartJob, UpdateGuard
-from ctdbpy.core.facts import LockFacts, Membership
-from ctdbpy.core.failover import run as run_of_addresses
+from ctdbpy.core.failover import takeover_run as run_of_addresses
 from ctdbpy.core.failover.addresses import Addresses
 from ctdbpy.core.failover.allocation.tables import Assignment
-from ctdbpy.core.failover.comparison import Comparison
+from ctdbpy.core.failover.health_comparison import Comparison
 from ctdbpy.core.failover.silence import Silence
 from ctdbpy.core.fencing import fencing
-from ctdbpy.core.fencing.disk_beats import Confirmed, DiskBeats, Event
+from ctdbpy.core.fencing.disk_heartbeat import Confirmed, DiskBeats, Event
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.shared_disk import SharedDisk
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import Fenced, PeerState
-from ctdbpy.core.leader import recovery
-from ctdbpy.core.leader.agreeing import Agreeing
-from ctdbpy.core.leader.cluster_lock import ClusterLock
-from ctdbpy.core.leader.continuity import Continuity
-from ctdbpy.core.leader.control_round import ControlRound
-from ctdbpy.core.leader.election import Election
-from ctdbpy.core.leader.leader_loop import LeaderLoop
-from ctdbpy.core.leader.lock_consistency import LockConsistency
-from ctdbpy.core.leader.rebuild import Rebuild
-from ctdbpy.core.leader.recovery import Recovery
-from ctdbpy.core.membership.farewell import Farewell
+from ctdbpy.core.leader.monitor import LeaderLoop
+from ctdbpy.core.membership.election.cluster_lock import ClusterLock
+from ctdbpy.core.membership.election.lock_consistency import LockConsistency
+from ctdbpy.core.membership.election.state_machine import Election
 from ctdbpy.core.membership.flags import Flags
+from ctdbpy.core.membership.flap_damping import Returns
+from ctdbpy.core.membership.graceful_leave import Farewell
+from ctdbpy.core.membership.lease import ServeLease
 from ctdbpy.core.membership.links import Links
 from ctdbpy.core.membership.profiles import NodeProfiles
-from ctdbpy.core.membership.returns import Returns
-from ctdbpy.core.membership.serve_lease import ServeLease
-from ctdbpy.core.policies import Policy
+from ctdbpy.core.messaging.requests import OK, Reply
+from ctdbpy.core.model.facts import LockFacts, Membership
+from ctdbpy.core.model.policies import Policy
 from ctdbpy.core.quorum import Agreement
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.freezes import Freezes
 from ctdbpy.core.records.serving import Serving
-from ctdbpy.core.requests import OK, Reply
+from ctdbpy.core.recovery import run as recovery
+from ctdbpy.core.recovery.continuity import Continuity
+from ctdbpy.core.recovery.control_round import ControlRound
+from ctdbpy.core.recovery.joint_quorum import Agreeing
+from ctdbpy.core.recovery.rebuild import Rebuild
+from ctdbpy.core.recovery.run import Recovery
 from ctdbpy.core.state import Client as CoreClient
 from ctdbpy.core.state import Database, State
-from ctdbpy.sim import intruders
-from ctdbpy.sim.clients import Client
-from ctdbpy.sim.guards import SimGuard
-from ctdbpy.sim.hosts import SimHost
-from ctdbpy.sim.jobs import MemoryWorkers
-from ctdbpy.sim.power import PowerSwitch
-from ctdbpy.sim.pushes import HANDLES
-from ctdbpy.sim.records import MemoryRecords
-from ctdbpy.store import sessions
+from ctdbpy.sim.faults import intruders
+from ctdbpy.sim.machine.addresses import SimHost
+from ctdbpy.sim.machine.guards import SimGuard
+from ctdbpy.sim.machine.jobs import MemoryWorkers
+from ctdbpy.sim.machine.power import PowerSwitch
+from ctdbpy.sim.machine.records import MemoryRecords
+from ctdbpy.sim.workloads.clients import Client
+from ctdbpy.sim.workloads.pushes import HANDLES
 from ctdbpy.store.bulk import pull
 from ctdbpy.store.merge import Merge
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.workers import job_runner
 from ctdbpy.wire import packets
 from ctdbpy.wire.disk_slots import GivenUp, Slot
 from ctdbpy.wire.extensions import CheckResult
@@ -85,7 +85,7 @@ class KeepsTheFirstCopy(Merge):
 
 
 def merge_keeps_the_first(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(sessions, "Merge", KeepsTheFirstCopy)
+    patch.setattr(job_runner, "Merge", KeepsTheFirstCopy)
 
 
 def push_stores_nothing(patch: pytest.MonkeyPatch) -> None:

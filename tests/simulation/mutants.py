@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from ctdbpy.sim.checkers import Violation
+from ctdbpy.sim.checkers.invariants import Violation
 from ctdbpy.sim.runs import run
 from tests.simulation import history_mistakes, mistakes, site_mistakes
 from tests.simulation.reverted_fixes import FIXES

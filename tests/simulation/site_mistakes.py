@@ -5,12 +5,12 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.leader import remote_nodes
-from ctdbpy.core.leader.rebuild import Rebuild
-from ctdbpy.core.leader.remote_nodes import RemoteNodes
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.remote_commits import RemoteCommits
-from ctdbpy.sim.records import MemoryRecords
+from ctdbpy.core.recovery.rebuild import Rebuild
+from ctdbpy.core.sites import remote_nodes
+from ctdbpy.core.sites.remote_nodes import RemoteNodes
+from ctdbpy.sim.machine.records import MemoryRecords
 
 
 async def _done(*_arguments: object) -> bool:

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.fencing.third_nodes import ThirdNodes
-from ctdbpy.core.leader.leader_loop import NOTICE_S
+from ctdbpy.core.fencing.indirect_isolation import ThirdNodes
+from ctdbpy.core.leader.monitor import NOTICE_S
 from ctdbpy.sim.cluster import Cluster
 from ctdbpy.sim.scenarios import Played, play
 from ctdbpy.wire.fences import LeftOut

@@ -5,14 +5,14 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.leader.agreeing import Agreeing
 from ctdbpy.core.procedures import Promise
-from ctdbpy.sim.checkers import persistent_value
+from ctdbpy.core.recovery.joint_quorum import Agreeing
+from ctdbpy.sim.checkers.invariants import persistent_value
 from ctdbpy.sim.cluster import Cluster
-from ctdbpy.sim.lost_disks import HISTORY_FAULTS
-from ctdbpy.sim.node import SimNode
-from ctdbpy.sim.node_host import SimNodeHost
-from ctdbpy.sim.records import LocalDisk
+from ctdbpy.sim.faults.lost_disks import HISTORY_FAULTS
+from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.node_host import SimNodeHost
+from ctdbpy.sim.machine.records import LocalDisk
 from ctdbpy.sim.runs import Wanted, one
 from ctdbpy.wire.controls import Control
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.sim.clients import Program
 from ctdbpy.sim.cluster import Cluster
-from ctdbpy.sim.node_host import SimNodeHost
-from ctdbpy.sim.transactions import PERSISTENT, Transactor, Turn
+from ctdbpy.sim.machine.node_host import SimNodeHost
+from ctdbpy.sim.workloads.clients import Program
+from ctdbpy.sim.workloads.transactions import PERSISTENT, Transactor, Turn
 from ctdbpy.wire.codecs import U32, U64
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of

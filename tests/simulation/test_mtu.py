@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.cluster import Cluster
-from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.machine.node import SimNode
 
 #: Calls for records are larger than this.
 _SMALL = 100

@@ -8,7 +8,7 @@ from itertools import combinations
 import pytest
 
 from ctdbpy.core import state as core_state
-from ctdbpy.core.leader.lock_consistency import LockConsistency
+from ctdbpy.core.membership.election.lock_consistency import LockConsistency
 from ctdbpy.core.state import State
 from ctdbpy.sim.cluster import Cluster
 from ctdbpy.wire.controls import Control

@@ -7,8 +7,8 @@ import re
 
 import pytest
 
-from ctdbpy.sim import jobs, network
 from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.machine import jobs, network
 
 #: Each packet takes this long, and all other work no time. So a recovery's duration counts its rounds.
 ONE_WAY_S = 0.005

@@ -11,9 +11,9 @@ import os
 import pytest
 
 from ctdbpy.sim import runs
-from ctdbpy.sim.bad_nodes import KINDS
 from ctdbpy.sim.cluster import HARMLESS, Cluster
-from ctdbpy.sim.faults import FAULTS, FENCING_FAULTS, RARE_FAULTS
+from ctdbpy.sim.faults.bad_nodes import KINDS
+from ctdbpy.sim.faults.injector import FAULTS, FENCING_FAULTS, RARE_FAULTS
 from ctdbpy.sim.runs import run
 from ctdbpy.sim.scenarios import play
 

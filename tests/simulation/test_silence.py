@@ -8,10 +8,10 @@ import re
 import pytest
 
 from ctdbpy.core.failover.silence import SILENT_MAX_S
-from ctdbpy.core.leader.cluster_lock import ClusterLock
-from ctdbpy.core.leader.continuity import Continuity
+from ctdbpy.core.membership.election.cluster_lock import ClusterLock
 from ctdbpy.core.procedures import Promise
-from ctdbpy.sim.checkers import Violation
+from ctdbpy.core.recovery.continuity import Continuity
+from ctdbpy.sim.checkers.invariants import Violation
 from ctdbpy.sim.cluster import Cluster
 
 

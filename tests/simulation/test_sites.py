@@ -8,14 +8,14 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.core.records.reclaims import Reclaims
+from ctdbpy.core.messaging.requests import refuse
 from ctdbpy.core.records.remote_commits import RemoteCommits
-from ctdbpy.core.requests import refuse
-from ctdbpy.sim import network
-from ctdbpy.sim.checkers import persistent_value
-from ctdbpy.sim.clients import Client, Program
+from ctdbpy.core.sites.reclaims import Reclaims
+from ctdbpy.sim.checkers.invariants import persistent_value
 from ctdbpy.sim.cluster import DATABASE, HARMLESS, Cluster
+from ctdbpy.sim.machine import network
 from ctdbpy.sim.runs import run
+from ctdbpy.sim.workloads.clients import Client, Program
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 import re
 
-from ctdbpy.config.cluster_reader import read_cluster
-from ctdbpy.config.nodes import load_nodes
-from ctdbpy.config.public_addresses import load_public_addresses
-from ctdbpy.config.script_options import parse_script_options
-from ctdbpy.config.settings import load_ctdb_conf
-from ctdbpy.config.table import SETTINGS
-from ctdbpy.config.tunables_file import load_tunables
+from ctdbpy.config.legacy.script_options import parse_script_options
+from ctdbpy.config.legacy.tunables_file import load_tunables
+from ctdbpy.config.schema.nodes import load_nodes
+from ctdbpy.config.schema.public_addresses import load_public_addresses
+from ctdbpy.config.schema.settings import load_ctdb_conf
+from ctdbpy.config.schema.table import SETTINGS
+from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.wire.tunables import Tunables
 from tests.tidy.tree import ROOT
 

@@ -48,7 +48,7 @@ def test_a_page_names_every_option_of_its_program(page: str, source: str) -> Non
 
 
 def test_the_page_of_onnode_names_its_options() -> None:
-    options = re.findall(r"^    (-\w)", tree.text(Path("ctdbpy/cli/onnode.py")), re.MULTILINE)
+    options = re.findall(r"^    (-\w)", tree.text(Path("ctdbpy/cli/compat/onnode.py")), re.MULTILINE)
     assert options
     assert not [
         option for option in options if not re.search(rf"^{option}\b", _text("onnode.1"), re.MULTILINE)
@@ -58,7 +58,7 @@ def test_the_page_of_onnode_names_its_options() -> None:
 def test_the_page_of_the_daemon_names_its_exit_codes() -> None:
     codes = {
         number
-        for source in ("ctdbpy/daemon/start.py", "ctdbpy/core/membership/serve_lease.py")
+        for source in ("ctdbpy/daemon/start.py", "ctdbpy/core/membership/lease.py")
         for number in re.findall(r"^EXIT_\w+: Final = (\d+)", tree.text(Path(source)), re.MULTILINE)
     }
     assert codes >= {"1", "75"}

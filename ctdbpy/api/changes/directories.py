@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.host.inotify import Inotify
+from ctdbpy.host.files.inotify import Inotify
 
 #: Each watch keeps an inode in the kernel's memory, and Samba needs watches of the same allowance.
 DIRECTORIES_MAX: Final = 20_000

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Final
 
-from ctdbpy.client.remote.clocks import OtherClock
-from ctdbpy.client.remote.following import Notice
+from ctdbpy.admin.remote.clocks import OtherClock
+from ctdbpy.admin.remote.watch import Notice
 from ctdbpy.wire.changes import ChangeReport
 
 #: If a watcher or the daemon is behind by more than this, streams are not complete.

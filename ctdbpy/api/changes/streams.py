@@ -11,13 +11,13 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import Final
 
+from ctdbpy.admin.health.verdict import SUSPENDED
+from ctdbpy.admin.remote.messages import new_message
 from ctdbpy.api.changes.ledger import Ledger, Members, Reader
 from ctdbpy.api.operations import Busy, fail_loudly
 from ctdbpy.client.aio import Connection
 from ctdbpy.client.nodes import active
-from ctdbpy.client.remote.messages import new_message
 from ctdbpy.client.tasks import spawn, until_one_ends
-from ctdbpy.client.verdict import SUSPENDED
 from ctdbpy.errors import ClientError, ProtocolError
 from ctdbpy.wire.changes import ChangeReport
 from ctdbpy.wire.constants import RecoveryMode

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.api.changes.directories import Directories
-from ctdbpy.host.fanotify import Fanotify
+from ctdbpy.host.files.fanotify import Fanotify
 
 JUST_BEGUN: Final = "the watcher has just begun"
 #: After a look, changes gather for this time. The kernel joins those of the same file meanwhile.

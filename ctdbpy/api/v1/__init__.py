@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The API's services and messages (*.proto). `packaging/schema` compiles them for `ctdbpy.client.remote`."""
+"""The API's services and messages (*.proto). `packaging/schema` compiles them for `ctdbpy.admin.remote`."""

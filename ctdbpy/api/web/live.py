@@ -24,12 +24,12 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from ctdbpy.api.history import EventsLost
+from ctdbpy.admin.commands import cluster, databases, fences
+from ctdbpy.admin.commands.answers import moment, record_of
+from ctdbpy.admin.commands.reasons import Event
+from ctdbpy.api.event_stream import EventsLost
 from ctdbpy.api.operations import Operations
-from ctdbpy.api.web import figures, scripts
-from ctdbpy.client.commands import cluster, databases, fences
-from ctdbpy.client.commands.answers import moment, record_of
-from ctdbpy.client.commands.reasons import Event
+from ctdbpy.api.web import graphs, scripts
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import CtdbpyError
 
@@ -191,17 +191,17 @@ class Live:
         self._send(message("events", {"events": found}))
 
     async def _watch_figures(self) -> None:
-        with_past = await self._try(self._operations.call(figures.past))
+        with_past = await self._try(self._operations.call(graphs.past))
         if with_past is not None:
             self._samples += record_of(with_past)["samples"]
             self._send(self._all_samples())
         before = None
         while True:
-            now = await self._try(self._operations.call(figures.read))
+            now = await self._try(self._operations.call(graphs.read))
             if now is not None and before is not None:
-                sample = record_of(figures.sample(before, now))
+                sample = record_of(graphs.sample(before, now))
                 self._samples.append(sample)
-                hot = [figures.described(each) for each in now.hot_records]
+                hot = [graphs.described(each) for each in now.hot_records]
                 self._send(message("figures", {"samples": [sample], "hot_records": hot}))
             before = now
             await asyncio.sleep(_FIGURES_S)

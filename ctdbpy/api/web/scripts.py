@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ctdbpy.client.commands.answers import Answer
-from ctdbpy.client.commands.scripts import ScriptRun, runs_of
-from ctdbpy.client.commands.targets import PATIENCE_S
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.scripts import ScriptRun, runs_of
+from ctdbpy.admin.commands.targets import PATIENCE_S
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.wire.controls import Control, decode_reply
 

@@ -27,14 +27,14 @@ from typing import Any, Final, Self
 
 from aiohttp import web
 
+from ctdbpy.admin.access.login_links import use_link
+from ctdbpy.admin.commands.answers import Answer, record_of
+from ctdbpy.admin.commands.table import Role
 from ctdbpy.api.operations import Operations, fail_loudly
+from ctdbpy.api.web.actions import NotAllowed, Orders, WrongOrder, offered
+from ctdbpy.api.web.details import about_node, place_of
 from ctdbpy.api.web.live import Live, message
-from ctdbpy.api.web.orders import NotAllowed, Orders, WrongOrder, offered
-from ctdbpy.api.web.places import about_node, place_of
 from ctdbpy.api.web.sessions import SESSION_LIMIT_S, Grant, Session, Sessions
-from ctdbpy.client.commands.answers import Answer, record_of
-from ctdbpy.client.commands.table import Role
-from ctdbpy.client.page_links import use_link
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
 

@@ -12,7 +12,7 @@ from ctdbpy.core.effects import AnnounceAddress, LogLevel
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.failover.table import Entry
 from ctdbpy.core.inputs import PublicAddress
-from ctdbpy.core.requests import OK, Reply, Request, refuse
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import ControlFlag, RunState
 from ctdbpy.wire.controls import Control

@@ -10,7 +10,7 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, of_client
 from ctdbpy.core.effects import DropClient
 from ctdbpy.core.messaging import notify
-from ctdbpy.core.requests import OK, Reply, Request, refuse
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import EchoData, NotifyData, PidSrvid
 

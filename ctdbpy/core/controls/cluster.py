@@ -7,11 +7,11 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager
 from ctdbpy.core.events.events import EventResult
-from ctdbpy.core.leader.generations import is_later
 from ctdbpy.core.membership import members
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.records.transaction_locks import end_transactions, note_transactions
-from ctdbpy.core.requests import OK, Reply, Request, refuse
+from ctdbpy.core.recovery.generations import is_later
 from ctdbpy.core.state import NOBODY, Freeze
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import Capability, RecoveryMode, RunState

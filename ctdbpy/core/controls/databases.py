@@ -10,8 +10,8 @@ from typing import Any, Final
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, no_database, of_client, of_database
 from ctdbpy.core.effects import JobKind, SetHealth
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.core.records.commit_numbers import number_in, read_number
-from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.core.state import Database, Freeze
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import I32, U32, U64, Str0
@@ -221,7 +221,7 @@ def _cancel_update(_components: Components, request: Request, database: Database
 
 
 def _push_record(components: Components, request: Request, pushed: PushRecord) -> Reply:
-    """Refuse a push that the record engine has not taken (`store.pushes`)."""
+    """Refuse a push that the record engine has not taken (`engine.pushes`)."""
     database = components.state.databases.get(pushed.db_id)
     if database is None:
         return no_database(pushed.db_id)

@@ -6,7 +6,7 @@ from __future__ import annotations
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, of_database
 from ctdbpy.core.effects import SetLogLevel
-from ctdbpy.core.requests import OK, Reply, Request
+from ctdbpy.core.messaging.requests import OK, Reply, Request
 from ctdbpy.core.state import Database
 from ctdbpy.wire.codecs import I32
 from ctdbpy.wire.controls import Control

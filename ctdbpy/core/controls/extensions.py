@@ -7,8 +7,8 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import PublicAddress
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.core.quorum import parse_agreement
-from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control

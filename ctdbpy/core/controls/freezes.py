@@ -9,7 +9,7 @@ from typing import Any
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, no_database, of_database
 from ctdbpy.core.membership.profiles import EMPTY_COPIES
-from ctdbpy.core.requests import Reply, Request, refuse
+from ctdbpy.core.messaging.requests import Reply, Request, refuse
 from ctdbpy.core.state import Database
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import EMPTY_COPY

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.requests import Reply, Request, refuse
+from ctdbpy.core.messaging.requests import Reply, Request, refuse
 from ctdbpy.core.state import Database
 
 #: The last argument is the request's data, decoded by `wire.controls.decode_request`; None if it has no data.

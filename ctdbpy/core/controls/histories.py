@@ -10,7 +10,7 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, no_database, of_database
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import KeptCopiesListed
-from ctdbpy.core.requests import OK, Reply, Request, refuse
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.core.state import Database
 from ctdbpy.wire.codecs import Text
 from ctdbpy.wire.controls import Control

@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
-from ctdbpy.core.requests import OK, Reply, Request, refuse
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState, NodeEntry, NodeFlagChange, NodeMap, SockAddr

@@ -11,9 +11,9 @@ from typing import Final
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import JobKind
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.core.records.commit_numbers import number_in
 from ctdbpy.core.records.transaction_locks import end_transactions, note_transactions
-from ctdbpy.core.requests import OK, Reply, Request, refuse
 from ctdbpy.core.state import Database, State
 from ctdbpy.errors import StoreError
 from ctdbpy.wire.codecs import U32, U64

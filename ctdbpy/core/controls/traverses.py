@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, no_database, of_client
-from ctdbpy.core.requests import OK, Reply, Request, refuse
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import TraverseAll, TraverseAllExt, TraverseStart, TraverseStartExt
 

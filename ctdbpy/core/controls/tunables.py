@@ -7,7 +7,7 @@ from typing import Final
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
-from ctdbpy.core.requests import OK, Reply, Request, refuse
+from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import TunableValue, VarList

@@ -14,8 +14,8 @@ from typing import Any, Final
 
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager, TellAdministrator
 from ctdbpy.core.events.events import EventResult, Events
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
 from ctdbpy.wire.controls import Control

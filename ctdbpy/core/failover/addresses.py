@@ -17,12 +17,12 @@ import errno
 from collections.abc import Callable
 from typing import Any, Final
 
+from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel, ReadPublicAddresses
 from ctdbpy.core.failover.address_operations import AddressOperations
 from ctdbpy.core.failover.silence import Silence
 from ctdbpy.core.failover.table import AddressTable, Entry
 from ctdbpy.core.inputs import PublicAddress, PublicAddressesRead
-from ctdbpy.core.moments import earliest
 from ctdbpy.core.procedures import Pending, Procedure, Promise, Runner
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.codecs import U32

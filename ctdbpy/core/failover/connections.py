@@ -15,8 +15,8 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel, SendTickles
 from ctdbpy.core.failover.table import AddressTable, Entry
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Client, State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.controls import Control

@@ -14,14 +14,14 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final
 
+from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel, Unlisten
-from ctdbpy.core.failover.comparison import Comparison
+from ctdbpy.core.failover.health_comparison import Comparison
 from ctdbpy.core.failover.placements import PlacementReasons
-from ctdbpy.core.failover.run import Run
+from ctdbpy.core.failover.takeover_run import Run
 from ctdbpy.core.inputs import PeerState
-from ctdbpy.core.moments import earliest
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import I32

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.core.effects import DropClient
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.procedures import Runner
-from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Client, State
 from ctdbpy.wire.constants import BROADCAST_ACTIVE
 from ctdbpy.wire.controls import Control

@@ -19,8 +19,8 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.core.effects import Fence, LogLevel, StopFence
-from ctdbpy.core.fencing.checks import FenceChecks
-from ctdbpy.core.fencing.third_nodes import ThirdNodes
+from ctdbpy.core.fencing.device_monitor import FenceChecks
+from ctdbpy.core.fencing.indirect_isolation import ThirdNodes
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import Fenced, PeerState
 from ctdbpy.core.procedures import Promise, Runner

@@ -17,10 +17,10 @@ from typing import Final
 
 from ctdbpy.core.effects import DisconnectStorage, LogLevel, ProbeStorage, ReleaseNode
 from ctdbpy.core.fencing.fencing import is_unaccounted
-from ctdbpy.core.fencing.third_nodes import ThirdNodes
+from ctdbpy.core.fencing.indirect_isolation import ThirdNodes
 from ctdbpy.core.inputs import DiskSight, StorageDisconnected, StoragePrepared, StorageProbed
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.procedures import Pending, Promise, Runner
-from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.controls import Control

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.core.requests import Reply
-from ctdbpy.core.routing import Routing
+from ctdbpy.core.messaging.requests import Reply
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.controls import Control

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The leader: how nodes elect it, how it watches the cluster, and how it recovers the databases."""
+"""The leader monitors the cluster, and decides when to fence a node and when to recover."""

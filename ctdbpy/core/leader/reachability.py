@@ -6,7 +6,7 @@ from __future__ import annotations
 from itertools import combinations
 from typing import Final
 
-from ctdbpy.core.leader.supervisor import NodeView
+from ctdbpy.core.leader.recovery_triggers import NodeView
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.state import HEARD, State
 from ctdbpy.wire.constants import NodeFlag

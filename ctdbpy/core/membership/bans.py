@@ -9,10 +9,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.membership.reasons import SelfReports
+from ctdbpy.core.membership.flag_reasons import SelfReports
+from ctdbpy.core.messaging.requests import Reply
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.requests import Reply
-from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.moments import earliest
-from ctdbpy.core.node_history import SAYS_SO
-from ctdbpy.core.routing import Routing
+from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.model.node_history import SAYS_SO
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control

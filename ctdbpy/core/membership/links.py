@@ -17,10 +17,10 @@ from ctdbpy.core.inputs import (
     PeerState,
     PeerStateChanged,
 )
-from ctdbpy.core.membership.returns import Returns
-from ctdbpy.core.node_history import FLAGS
+from ctdbpy.core.membership.flap_damping import Returns
+from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.model.node_history import FLAGS
 from ctdbpy.core.procedures import Pending, Promise
-from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import DEAD, HEARD, State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Messages that the core sends for clients after they have disconnected."""
+"""Routes controls between clients and nodes, and sends messages for clients that have disconnected."""

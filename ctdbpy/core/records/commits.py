@@ -17,6 +17,8 @@ from typing import Final
 
 from ctdbpy.core.effects import DropClient, JobKind
 from ctdbpy.core.jobs import Jobs, Outcome
+from ctdbpy.core.messaging.requests import OK, Reply, refuse
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.ports import Busy
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.records.commit_numbers import BUSY_S, is_number_taken, number_after, read_number
@@ -24,8 +26,6 @@ from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.pushes import Pushes
 from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.records.serving import Serving
-from ctdbpy.core.requests import OK, Reply, refuse
-from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Client, Database, State
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecBuffer

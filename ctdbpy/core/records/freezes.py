@@ -17,10 +17,10 @@ from typing import Any, Final
 from ctdbpy.core.effects import HoldJob, JobKind, LogLevel, SetHealth, Unlisten
 from ctdbpy.core.inputs import SessionLost
 from ctdbpy.core.jobs import Job, Jobs, Outcome
+from ctdbpy.core.messaging.requests import OK, Reply, refuse
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.records.histories import Histories
-from ctdbpy.core.records.holders import Holders
-from ctdbpy.core.requests import OK, Reply, refuse
+from ctdbpy.core.records.lock_holders import Holders
 from ctdbpy.core.state import Database, Freeze, State
 from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag
 from ctdbpy.wire.lock_holders import LockHolders

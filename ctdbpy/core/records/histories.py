@@ -19,7 +19,7 @@ from ctdbpy.core.effects import JobKind, KeepHistory, ListKeptCopies, LogLevel
 from ctdbpy.core.inputs import HistoryKept, KeptCopiesListed
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.procedures import Pending, Procedure, Promise, Runner
-from ctdbpy.core.records.descent import Relation, compare, continued, finished, fitted
+from ctdbpy.core.records.ancestry import Relation, compare, continued, finished, fitted
 from ctdbpy.core.records.rosters import Holding, Roster, Standing, following, holdings, newest, parse_roster
 from ctdbpy.core.state import Database, State
 from ctdbpy.errors import ProtocolError, StoreError

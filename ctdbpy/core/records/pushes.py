@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the core decides for Samba's persistent handles. The record engine does the pushes (`store.pushes`).
+"""What the core decides for Samba's persistent handles. The record engine does the pushes (`engine.pushes`).
 
 Source: docs/decisions/030.
 """

@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final, TypeVar
 
+from ctdbpy.core.messaging.requests import Reply, refuse
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.records.commit_numbers import number_after, read_number
 from ctdbpy.core.records.serving import Serving
-from ctdbpy.core.requests import Reply, refuse
 from ctdbpy.core.state import Database, State
 from ctdbpy.wire.sites import CommitNotice, transaction_lock_key
 from ctdbpy.wire.srvids import SRVID_COMMITTED

@@ -7,7 +7,7 @@ Source: docs/reference 7.4.
 from __future__ import annotations
 
 from ctdbpy.core.inputs import RevokeWanted
-from ctdbpy.core.routing import Routing
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.state import State
 from ctdbpy.wire.controls import Control
 

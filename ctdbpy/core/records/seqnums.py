@@ -6,7 +6,7 @@ Source: docs/reference 5.6 (26, 27), 3.6 (SeqnumInterval).
 
 from __future__ import annotations
 
-from ctdbpy.core.routing import Routing
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.state import Database, State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_ACTIVE

@@ -16,7 +16,7 @@ from typing import Final
 
 from ctdbpy.core.effects import HoldJob, JobKind, LogLevel
 from ctdbpy.core.jobs import Job, Jobs, Outcome
-from ctdbpy.core.routing import Routing
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.state import Client, Database, State
 from ctdbpy.values import immutable
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN

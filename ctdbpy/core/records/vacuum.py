@@ -14,10 +14,10 @@ from typing import Final, TypeVar
 
 from ctdbpy.core.effects import JobKind, LogLevel
 from ctdbpy.core.jobs import Jobs
+from ctdbpy.core.messaging.requests import OK, Reply, refuse
+from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.ports import Busy
 from ctdbpy.core.procedures import Cancelled, Procedure, Runner
-from ctdbpy.core.requests import OK, Reply, refuse
-from ctdbpy.core.routing import Routing
 from ctdbpy.core.state import Database, Freeze, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.values import immutable

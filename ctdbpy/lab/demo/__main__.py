@@ -7,10 +7,10 @@ import argparse
 import sys
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import places
-from ctdbpy.lab.demo import endurance, story
+from ctdbpy.lab.demo import endurance, steps
+from ctdbpy.lab.demo.cluster import NODES, LocalStage, StackStage
 from ctdbpy.lab.demo.screen import Screen
-from ctdbpy.lab.demo.stage import NODES, LocalStage, StackStage
+from ctdbpy.lab.namespaces import state_dirs
 from ctdbpy.lab.stack import spec
 
 _NAME = "demo"
@@ -27,7 +27,7 @@ def main() -> int:
         )
     screen = Screen()
     name: str = given.name
-    if places.find(name) is not None:
+    if state_dirs.find(name) is not None:
         print(
             f"demo: a cluster of an earlier demo is up: take it down with ./dev lab down --name {name}",
             file=sys.stderr,
@@ -45,7 +45,7 @@ def main() -> int:
             if isinstance(stage, LocalStage) and given.minutes:
                 result = endurance.endure(stage, screen, given.minutes * 60.0, given.seed)
             else:
-                result = story.play(stage, screen, given.mailboxes)
+                result = steps.play(stage, screen, given.mailboxes)
             screen.step("What came out")
             is_good = result.is_good
         except (LabError, KeyboardInterrupt) as error:
@@ -58,13 +58,13 @@ def main() -> int:
             if not given.keep:
                 stage.lab.down()
         if not given.keep:
-            left = places.find(name)
+            left = state_dirs.find(name)
             result.add("left behind", f"'{left.root}'" if left else "nothing", left is None)
             is_good = result.is_good
         screen.table(result.rows)
         if given.keep:
             screen.step("The cluster is still up. Try:")
-            print(story.next_commands(name))
+            print(steps.next_commands(name))
     except LabError as error:
         print(f"demo: {error}", file=sys.stderr)
         return 1

@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.lab.demo import voicemail
+from ctdbpy.lab.demo.cluster import ADDRESSES, UNSERVED_MAX_S, LocalStage
+from ctdbpy.lab.demo.faults import DEEDS, FAULTS, ROLLING_RESTART
 from ctdbpy.lab.demo.programs import Program
 from ctdbpy.lab.demo.screen import Screen
-from ctdbpy.lab.demo.stage import ADDRESSES, UNSERVED_MAX_S, LocalStage
-from ctdbpy.lab.demo.story import Result
-from ctdbpy.lab.demo.troubles import DEEDS, FAULTS, ROLLING_RESTART
+from ctdbpy.lab.demo.steps import Result
 
 _EVERY_S: Final = 30.0
 #: How long a fault lasts before it is repaired.

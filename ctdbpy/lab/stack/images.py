@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import places
+from ctdbpy.lab.namespaces import state_dirs
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +148,7 @@ def _copy_with_daemon(base: Path, root: Path, package: Path | str) -> None:
 
 
 def _remove_unused(home: Path, flavour: str) -> None:
-    in_use = {place.layout().image for place in places.every()}
+    in_use = {place.layout().image for place in state_dirs.every()}
     for root in home.glob(f"{flavour}-*"):
         if str(root) not in in_use and time.time() - root.stat().st_mtime > _YOUNG_S:
             # Rename it first, so that no lab finds it half removed.

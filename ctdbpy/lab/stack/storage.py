@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import ClassVar, Final
 
 from ctdbpy.lab.lab import Lab
-from ctdbpy.lab.places import ClusterMount
+from ctdbpy.lab.namespaces.state_dirs import ClusterMount
 
 #: By default GlusterFS caches data on each node, and delays writes. With these settings and mount options,
 #: all nodes see changes at once. docs/qualification.md has them for administrators.

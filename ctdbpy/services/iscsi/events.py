@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.errors import ConfigError, ServiceError
-from ctdbpy.services import addresses, checks, directories
-from ctdbpy.services.event import Event
-from ctdbpy.services.iscsi import health, orders
+from ctdbpy.services.iscsi import health, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
+from ctdbpy.services.runtime import addresses, checks, directories
+from ctdbpy.services.runtime.event import Event
 
 if TYPE_CHECKING:
-    from ctdbpy.config.iscsi_targets import Declaration, Target
+    from ctdbpy.config.services.iscsi_targets import Declaration, Target
 
 _UPSTREAM: Final = "CTDB_START_ISCSI_SCRIPTS"
 #: Limit for the keeper's order `load`, which may end the tgtds of changed addresses, one after the other.
@@ -48,31 +48,31 @@ def _startup(event: Event) -> None:
         return
     _check_programs()
     _declare(event, declaration)
-    orders.ensure(directory)
+    supervisor_client.ensure(directory)
 
 
 def _take(event: Event) -> None:
     directory = _directory(event)
-    if orders.noted(directory):
-        orders.ensure(directory)
-        orders.ask(directory, f"take {_address(event)}")
+    if supervisor_client.noted(directory):
+        supervisor_client.ensure(directory)
+        supervisor_client.ask(directory, f"take {_address(event)}")
 
 
 def _release(event: Event) -> None:
     """End the address's tgtd. Raises ServiceError if the tgtd may still write to its LUNs."""
     address = _address(event)
     directory = _directory(event)
-    note = orders.notes(directory).get(address)
+    note = supervisor_client.notes(directory).get(address)
     if note is None:
         return
-    if orders.holder(directory / "keeper"):
+    if supervisor_client.holder(directory / "keeper"):
         try:
-            orders.ask(directory, f"release {address}")
+            supervisor_client.ask(directory, f"release {address}")
         except ServiceError as error:
             event.warnings.append(str(error))
             # Kill a keeper that does not answer, so that later addresses do not wait for it, too.
-            orders.kill(directory / "keeper", "the keeper of iSCSI")
-    orders.kill(note, f"the tgtd of '{address}'")
+            supervisor_client.kill(directory / "keeper", "the keeper of iSCSI")
+    supervisor_client.kill(note, f"the tgtd of '{address}'")
 
 
 def _reallocated(event: Event) -> None:
@@ -85,13 +85,13 @@ def _reallocated(event: Event) -> None:
         declaration = _load(event)
         if declaration is not None:
             _declare(event, declaration)
-        elif orders.noted(directory):
+        elif supervisor_client.noted(directory):
             _end_everything(directory)
             (directory / "declared.json").unlink()
     except (ConfigError, ServiceError) as error:
         event.warnings.append(str(error))
-    if orders.noted(directory) and not orders.ensure(directory):
-        orders.ask(directory, "load", timeout_s=LOAD_LIMIT_S)
+    if supervisor_client.noted(directory) and not supervisor_client.ensure(directory):
+        supervisor_client.ask(directory, "load", timeout_s=LOAD_LIMIT_S)
 
 
 def _shutdown(event: Event) -> None:
@@ -105,9 +105,9 @@ def _directory(event: Event) -> Path:
 
 def _end_everything(directory: Path) -> None:
     """End the keeper and all its tgtds, and tgtds that an earlier keeper has left."""
-    orders.kill(directory / "keeper", "the keeper of iSCSI")
-    for address, note in orders.notes(directory).items():
-        orders.kill(note, f"the tgtd of '{address}'")
+    supervisor_client.kill(directory / "keeper", "the keeper of iSCSI")
+    for address, note in supervisor_client.notes(directory).items():
+        supervisor_client.kill(note, f"the tgtd of '{address}'")
 
 
 def _address(event: Event) -> str:
@@ -122,7 +122,7 @@ def _address(event: Event) -> str:
 
 def _monitor(event: Event) -> None:
     directory = _directory(event)
-    noted = orders.noted(directory)
+    noted = supervisor_client.noted(directory)
     limit_s = _limit_s(event)
     try:
         declaration = _load(event)
@@ -144,7 +144,7 @@ def _monitor(event: Event) -> None:
             raise ServiceError(
                 f"cannot serve LUN '{file}': there is no such file here; is its file system mounted?"
             )
-    if orders.ensure(directory):
+    if supervisor_client.ensure(directory):
         event.warnings.append("the keeper of iSCSI had ended, and was started again")
     posts = _posts(directory, limit_s)
     for address, targets in served.by_address().items():
@@ -162,9 +162,9 @@ def _monitor(event: Event) -> None:
 def _posts(directory: Path, limit_s: float) -> dict[str, Any]:
     """The state of each address. Kills a keeper that does not answer, because it does not watch its tgtds."""
     try:
-        return orders.ask(directory, "status", timeout_s=limit_s)
+        return supervisor_client.ask(directory, "status", timeout_s=limit_s)
     except ServiceError:
-        orders.kill(directory / "keeper", "the keeper of iSCSI")
+        supervisor_client.kill(directory / "keeper", "the keeper of iSCSI")
         raise
 
 
@@ -187,7 +187,7 @@ def _check_post(
                 f"cannot serve '{address}': it is on this node, but was released; run 'ctdb ipreallocate'"
             )
         case "serving":
-            if post["failures"] >= orders.FAILURES_MAX:
+            if post["failures"] >= supervisor_client.FAILURES_MAX:
                 raise ServiceError(
                     f"cannot serve '{address}' reliably: its tgtd failed {post['failures']} times in a row"
                 )
@@ -207,7 +207,7 @@ def _check_lock(address: str, file: str, pid: int) -> None:
 
     Some file systems report a number below 0 instead of the process id. Then any lock counts.
     """
-    holder = orders.holder(Path(file))
+    holder = supervisor_client.holder(Path(file))
     if holder == 0 or (holder > 0 and holder != pid):
         raise ServiceError(
             f"cannot go on serving '{address}': its tgtd (process {pid}) has lost the lock on '{file}'; "
@@ -225,7 +225,7 @@ def _load(event: Event) -> Declaration | None:
     ServiceError if it cannot be reached.
     """
     # Imported here: it takes 50 ms, which events that move addresses must not spend.
-    from ctdbpy.config.iscsi_targets import Declaration, load
+    from ctdbpy.config.services.iscsi_targets import Declaration, load
 
     given = event.text("CTDB_ISCSI_TARGETS")
     path = Path(given) if given else event.base / ISCSI_FILE
@@ -257,9 +257,9 @@ def _declare(event: Event, declaration: Declaration) -> None:
     directory = _directory(event)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     text = declaration.to_json()
-    if orders.noted(directory) == text:
+    if supervisor_client.noted(directory) == text:
         return
-    orders.declare(directory, text)
+    supervisor_client.declare(directory, text)
     _check_directories(directory, _files(declaration), timeout_s=_limit_s(event))
     for lun in (lun for target in declaration.targets for lun in target.luns):
         try:
@@ -274,7 +274,7 @@ def _declare(event: Event, declaration: Declaration) -> None:
 
 
 def _noted(text: str) -> Declaration:
-    from ctdbpy.config.iscsi_targets import Declaration
+    from ctdbpy.config.services.iscsi_targets import Declaration
 
     return Declaration.from_json(text)
 

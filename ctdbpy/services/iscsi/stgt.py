@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from ctdbpy.config.iscsi_targets import Lun, Target
+    from ctdbpy.config.services.iscsi_targets import Lun, Target
 
 PORT: Final = 3260
 #: Environment variable with the socket between tgtd and tgtadm. Each tgtd has its own socket.

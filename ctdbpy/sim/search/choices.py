@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection, Iterator
 from enum import Enum
 from typing import Any
 
-from ctdbpy.sim.network import DELAY_S
-from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.machine.network import DELAY_S
+from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.search.faults import FAULTS, Target
 from ctdbpy.sim.search.paths import LATE, RESENT, Move, Path
 

@@ -10,9 +10,9 @@ from itertools import combinations, permutations
 from typing import Final
 
 from ctdbpy.sim.cluster import Cluster
-from ctdbpy.sim.locks import ClusterLock
-from ctdbpy.sim.lost_disks import LostDisks
-from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.faults.lost_disks import LostDisks
+from ctdbpy.sim.machine.locks import ClusterLock
+from ctdbpy.sim.machine.node import SimNode
 
 #: A daemon that restarts is away for this time: less than the others need to go on without it.
 RESTART_S: Final = 0.005

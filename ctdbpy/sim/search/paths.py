@@ -7,14 +7,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.core.roles import Leadership
+from ctdbpy.core.model.roles import Leadership
 from ctdbpy.core.state import Quorum
-from ctdbpy.sim.clients import Client, own_key
 from ctdbpy.sim.cluster import DATABASE, HARMLESS, PERSISTENT, REST_LIMIT_S, Cluster
-from ctdbpy.sim.node import SimNode
+from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.search.faults import FAULTS
 from ctdbpy.sim.search.timing import Timing
-from ctdbpy.sim.transactions import Transactor
+from ctdbpy.sim.workloads.clients import Client, own_key
+from ctdbpy.sim.workloads.transactions import Transactor
 from ctdbpy.wire.constants import RunState
 
 #: A path goes on for this time after its last move. Then everything is repaired.

@@ -6,7 +6,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from ctdbpy.sim.network import RETRANSMISSION_S
+from ctdbpy.sim.machine.network import RETRANSMISSION_S
 
 
 class Timing(Random):

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, TypeVar
 
-from ctdbpy.sim.checkers import Violation
+from ctdbpy.sim.checkers.invariants import Violation
 from ctdbpy.sim.search.bounds import Bound, Level
 from ctdbpy.sim.search.choices import scout
 from ctdbpy.sim.search.paths import Move, Path

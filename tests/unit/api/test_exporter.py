@@ -16,12 +16,12 @@ import pytest
 from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 
+from ctdbpy.admin.health.verdict import Cause, Sight
 from ctdbpy.api.exporter import SILENT_MAX, Server, main
 from ctdbpy.api.metrics import FLAG_NAMES
 from ctdbpy.api.page import status_page
 from ctdbpy.client import databases
 from ctdbpy.client.connection import VOLATILE
-from ctdbpy.client.verdict import Cause, Sight
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import NodeEntry, Reason, SockAddr
 from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, wait_until

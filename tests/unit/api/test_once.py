@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.api import once
-from ctdbpy.api.once import IdUsed, NotBegun, Once, Unsure
+from ctdbpy.api import idempotency
+from ctdbpy.api.idempotency import IdUsed, NotBegun, Once, Unsure
 from ctdbpy.errors import ClientError
 
 
@@ -56,7 +56,7 @@ def test_an_order_goes_on_if_its_sender_leaves() -> None:
 
 
 def test_an_order_that_runs_is_never_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(once, "ORDERS_MAX", 3)
+    monkeypatch.setattr(idempotency, "ORDERS_MAX", 3)
 
     async def tell(deeds: Deeds) -> None:
         orders, others = Once(), Deeds()

@@ -10,15 +10,15 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.api.history import History
+from ctdbpy.admin.commands import cluster, daemons, nodes
+from ctdbpy.admin.commands.reasons import Event
+from ctdbpy.admin.commands.table import Role
+from ctdbpy.api.event_positions import parse_position
+from ctdbpy.api.event_stream import History
 from ctdbpy.api.operations import Operations
-from ctdbpy.api.positions import parse_position
 from ctdbpy.client.aio import Connection
-from ctdbpy.client.commands import cluster, daemons, nodes
-from ctdbpy.client.commands.reasons import Event
-from ctdbpy.client.commands.table import Role
 from ctdbpy.client.nodes import Cluster as Nodes
-from ctdbpy.daemon.event_numbers import RUN_MAX
+from ctdbpy.daemon.files.event_numbers import RUN_MAX
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_EVENTS_ASKED

@@ -14,12 +14,12 @@ from typing import Any
 import pytest
 from google.protobuf import descriptor_pb2
 
-from ctdbpy.client.commands import cluster, nodes
-from ctdbpy.client.commands.answers import Answer
-from ctdbpy.client.commands.databases import Record, put
-from ctdbpy.client.commands.states import NodeState
-from ctdbpy.client.commands.table import COMMANDS, Command, Role, is_change, method_name
-from ctdbpy.client.remote.messages import (
+from ctdbpy.admin.commands import cluster, nodes
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.databases import Record, put
+from ctdbpy.admin.commands.states import NodeState
+from ctdbpy.admin.commands.table import COMMANDS, Command, Role, is_change, method_name
+from ctdbpy.admin.remote.messages import (
     PACKAGE,
     POOL,
     REQUEST_ID,

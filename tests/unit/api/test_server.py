@@ -21,15 +21,11 @@ import grpc
 import pytest
 from google.protobuf.descriptor import FieldDescriptor
 
-from ctdbpy.api.changes.streams import STREAMS_MAX
-from ctdbpy.api.client import ApiError, AsyncClient, Client, Credentials, Follower
-from ctdbpy.cli.ctdbctl import main
-from ctdbpy.client import grants
-from ctdbpy.client.commands import cluster, nodes
-from ctdbpy.client.commands.databases import Record
-from ctdbpy.client.commands.table import ROLES, Role
-from ctdbpy.client.nodes import Cluster
-from ctdbpy.client.remote.messages import (
+from ctdbpy.admin.access import grants
+from ctdbpy.admin.commands import cluster, nodes
+from ctdbpy.admin.commands.databases import Record
+from ctdbpy.admin.commands.table import ROLES, Role
+from ctdbpy.admin.remote.messages import (
     PATHS,
     REQUEST_ID,
     message_class,
@@ -37,7 +33,11 @@ from ctdbpy.client.remote.messages import (
     request_class,
     request_of,
 )
-from ctdbpy.client.remote.targets import begin_of
+from ctdbpy.admin.remote.targets import begin_of
+from ctdbpy.api.changes.streams import STREAMS_MAX
+from ctdbpy.api.client import ApiError, AsyncClient, Client, Credentials, Follower
+from ctdbpy.cli.ctdbctl.program import main
+from ctdbpy.client.nodes import Cluster
 from tests.unit.cli.test_json_fields import fields as paths_in
 from tests.unit.daemon.conftest import LIMIT_S, Daemon, own_network, wait_until
 

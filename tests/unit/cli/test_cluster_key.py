@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.cli.masking import MASK, mask_text
-from ctdbpy.client.cluster_backups.belongings import belongings
+from ctdbpy.admin.backup.collection import belongings
+from ctdbpy.cli.ctdbctl.support_bundle.masking import MASK, mask_text
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from tests.unit.cli.conftest import Run

@@ -14,8 +14,8 @@ from pathlib import Path
 import click
 import pytest
 
-from ctdbpy.cli.ctdbctl import ctdbctl
-from ctdbpy.cli.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.program import ctdbctl
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
@@ -53,7 +53,7 @@ def test_every_command_that_answers_takes_json() -> None:
 @pytest.mark.parametrize("words", [["--help"], ["node", "--help"], ["node", "list"]])
 def test_starting_imports_few_modules(words: list[str], tmp_path: Path) -> None:
     code = (
-        "import sys\nfrom ctdbpy.cli.ctdbctl import main\nmain(sys.argv[1:])\n"
+        "import sys\nfrom ctdbpy.cli.ctdbctl.program import main\nmain(sys.argv[1:])\n"
         "print(sorted({'asyncio', 'rich', 'ctdbpy.store.tdb', 'ctdbpy.core.node'} & set(sys.modules)))"
     )
     done = subprocess.run(

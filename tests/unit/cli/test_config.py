@@ -136,7 +136,7 @@ def test_upstreams_program_reads_the_configured_nodes(make: Cluster) -> None:
     first, _second = make(2)
     addresses = addresses_of(first)
     give_cluster_file(first, addresses[::-1])
-    argv = [sys.executable, "-m", "ctdbpy.cli.ctdb", "listnodes", "-X"]
+    argv = [sys.executable, "-m", "ctdbpy.cli.compat.ctdb", "listnodes", "-X"]
     environ = {**os.environ, "CTDB_TEST_MODE": "1", "CTDB_BASE": str(first.base)}
     done = subprocess.run(argv, env=environ, capture_output=True, text=True, timeout=LIMIT_S, check=True)
     assert done.stdout == f"|0|{addresses[1]}|\n|1|{addresses[0]}|\n"

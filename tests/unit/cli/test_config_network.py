@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.cli.config_network import Packet, blocking_rules, unreachable
-from ctdbpy.client.configurations import compare, skewed_clocks
+from ctdbpy.admin.checks.network import Packet, blocking_rules, unreachable
+from ctdbpy.admin.configuration.comparison import compare, skewed_clocks
 from ctdbpy.wire.structures import ConfigurationReport
 
 Expressions = list[dict[str, Any]]

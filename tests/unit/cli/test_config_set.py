@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 
+from ctdbpy.admin.configuration.rollout import carry_out, make_plan
 from ctdbpy.client import nodes
-from ctdbpy.client.applying import carry_out, make_plan
 from ctdbpy.errors import ClientError
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.test_config import start_all, tunable

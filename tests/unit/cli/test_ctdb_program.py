@@ -19,9 +19,9 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.cli.ctdb.program import parse
-from ctdbpy.cli.ctdb.table import COMMANDS
-from ctdbpy.cli.ctdb.tool import Failed, Options, flags_text, parse_number
+from ctdbpy.cli.compat.ctdb.program import parse
+from ctdbpy.cli.compat.ctdb.table import COMMANDS
+from ctdbpy.cli.compat.ctdb.tool import Failed, Options, flags_text, parse_number
 from tests.unit.cli.warm import WarmPython
 from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, is_alive, wait_until
 
@@ -34,7 +34,7 @@ def ctdb() -> Ctdb:
 
     def run(*words: str, **environ: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [sys.executable, "-m", "ctdbpy.cli.ctdb", *words],
+            [sys.executable, "-m", "ctdbpy.cli.compat.ctdb", *words],
             env={**os.environ, **environ},
             capture_output=True,
             text=True,
@@ -48,7 +48,9 @@ def ctdb() -> Ctdb:
 @pytest.mark.parametrize("name", COMMANDS)
 def test_every_command_has_its_function(name: str) -> None:
     command = COMMANDS[name]
-    assert callable(getattr(importlib.import_module(f"ctdbpy.cli.ctdb.{command.module}"), command.function))
+    assert callable(
+        getattr(importlib.import_module(f"ctdbpy.cli.compat.ctdb.{command.module}"), command.function)
+    )
 
 
 @pytest.mark.parametrize(
@@ -145,7 +147,7 @@ def test_the_time_limit_ends_it_and_its_helpers(ctdb: Ctdb, tmp_path: Path) -> N
 
 def test_a_closed_pipe_ends_it(daemon: Daemon) -> None:
     with subprocess.Popen(
-        [sys.executable, "-m", "ctdbpy.cli.ctdb", "listvars"],
+        [sys.executable, "-m", "ctdbpy.cli.compat.ctdb", "listvars"],
         env={**os.environ, "CTDB_SOCKET": str(daemon.socket)},
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -186,5 +188,5 @@ def test_the_output_of_scripts_that_succeed_is_shown(ctdb: Ctdb, make: Cluster) 
 def test_onnode_numbers_nodes_as_the_daemon_does(python: WarmPython, tmp_path: Path) -> None:
     (tmp_path / "nodes").write_text("\n192.0.2.1\n \n#192.0.2.2\n192.0.2.3\n")
     environ = {**os.environ, "ONNODE_SSH": "echo", "CTDB_TEST_MODE": "1", "CTDB_BASE": str(tmp_path)}
-    done = python.run("ctdbpy.cli.onnode", ["2", "uptime"], environ, None, LIMIT_S)
+    done = python.run("ctdbpy.cli.compat.onnode", ["2", "uptime"], environ, None, LIMIT_S)
     assert done.stdout == "192.0.2.3 uptime"

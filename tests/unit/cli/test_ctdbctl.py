@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 import ctdbpy
-from ctdbpy.client.commands.cluster import mixed_releases, unsafe_handles
-from ctdbpy.client.commands.states import NodeState
+from ctdbpy.admin.commands.cluster import mixed_releases, unsafe_handles
+from ctdbpy.admin.commands.states import NodeState
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.cli.db_records import records_in
+from ctdbpy.cli.ctdbctl.db.records import records_in
 from ctdbpy.client.backups import write_backup
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.store.tdb import Tdb

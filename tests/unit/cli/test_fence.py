@@ -7,10 +7,10 @@ from dataclasses import asdict
 from types import SimpleNamespace
 from unittest.mock import Mock, patch
 
-from ctdbpy.cli.fence import _status_text
-from ctdbpy.client.commands import fences
-from ctdbpy.client.commands.fences import _devices
-from ctdbpy.core.routing import TIMED_OUT
+from ctdbpy.admin.commands import fences
+from ctdbpy.admin.commands.fences import _devices
+from ctdbpy.cli.ctdbctl.fence import _status_text
+from ctdbpy.core.messaging.routing import TIMED_OUT
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
 

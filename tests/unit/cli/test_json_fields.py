@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.cli.ctdbctl import main
+from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.client.databases import attach
 from ctdbpy.wire.constants import DbFlag
 from tests.unit.daemon.conftest import Cluster, wait_until

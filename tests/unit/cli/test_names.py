@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.cli import fields
+from ctdbpy.cli.ctdbctl.framework import fields
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.names import with_node_names

@@ -8,7 +8,7 @@ from dataclasses import asdict, replace
 
 import pytest
 
-from ctdbpy.cli.new_cluster import (
+from ctdbpy.admin.bootstrap.plan import (
     Answers,
     HostReport,
     Interface,
@@ -20,8 +20,8 @@ from ctdbpy.cli.new_cluster import (
     private_addresses,
     shared_lock,
 )
-from ctdbpy.config.cluster_reader import read_cluster
-from ctdbpy.config.cluster_writer import cluster_text
+from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.config.yaml.writer import cluster_text
 from ctdbpy.errors import ConfigError
 
 

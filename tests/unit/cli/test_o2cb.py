@@ -9,11 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.cli import o2cb_advice, ocfs2
-from ctdbpy.cli.ctdbctl import main
-from ctdbpy.config import o2cb
-from ctdbpy.config.nodes import NodeAddress
-from ctdbpy.qualify.deeds.multipath import Wait, parse_queues, shared_disks
+from ctdbpy.admin.checks import o2cb as o2cb_advice
+from ctdbpy.admin.qualify.actions.multipath import Wait, parse_queues, shared_disks
+from ctdbpy.cli.ctdbctl.o2cb import group
+from ctdbpy.cli.ctdbctl.program import main
+from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.services import o2cb
 
 HOST = socket.gethostname().partition(".")[0]
 
@@ -24,7 +25,7 @@ def etc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(o2cb, "settings_file", lambda: tmp_path / "default" / "o2cb")
     monkeypatch.setattr(o2cb, "CLUSTERS", tmp_path / "ocfs2" / "cluster.conf")
     monkeypatch.setattr(o2cb, "read_clusters", lambda read=o2cb.read_clusters: read(o2cb.CLUSTERS))
-    for module in (o2cb_advice, ocfs2):
+    for module in (o2cb_advice, group):
         monkeypatch.setattr(module, "devices", list)
         monkeypatch.setattr(module, "shared_disks", list)
     monkeypatch.setenv("CTDB_BASE", str(tmp_path))

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.cli.other_hosts import error_in
+from ctdbpy.cli.ctdbctl.framework.other_hosts import error_in
 
 
 @pytest.mark.parametrize(

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.cli import cluster_questions
-from ctdbpy.cli.cluster_questions import Given, Questions
-from ctdbpy.cli.new_cluster import cluster_file
-from ctdbpy.cli.pause_checks import pause_causes
-from ctdbpy.cli.session import Session
+from ctdbpy.admin.bootstrap.plan import cluster_file
+from ctdbpy.admin.checks.pause_tolerance import pause_causes
+from ctdbpy.cli.ctdbctl.cluster import questions
+from ctdbpy.cli.ctdbctl.cluster.questions import Given, Questions
+from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.errors import ClientError
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.test_new_cluster import TWO, host
@@ -83,7 +83,7 @@ def tunables_of_new_cluster(given: str | None) -> dict[str, int]:
 def test_cluster_init_proposes_a_tolerance_and_takes_the_option(
     monkeypatch: pytest.MonkeyPatch, causes: list[str], given: str | None, seconds: int | None
 ) -> None:
-    monkeypatch.setattr(cluster_questions, "pause_causes", lambda _interface: causes)
+    monkeypatch.setattr(questions, "pause_causes", lambda _interface: causes)
     assert tunables_of_new_cluster(given).get("PauseTolerance") == seconds
 
 

@@ -8,11 +8,11 @@ import sys
 import click
 import pytest
 
-from ctdbpy.cli import cluster_questions
-from ctdbpy.cli.cluster_questions import Given, Questions
-from ctdbpy.cli.new_cluster import cluster_file
-from ctdbpy.cli.session import Session
-from ctdbpy.config.cluster_writer import cluster_text
+from ctdbpy.admin.bootstrap.plan import cluster_file
+from ctdbpy.cli.ctdbctl.cluster import questions
+from ctdbpy.cli.ctdbctl.cluster.questions import Given, Questions
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.config.yaml.writer import cluster_text
 from tests.unit.cli.test_new_cluster import TWO, host
 
 
@@ -20,7 +20,7 @@ from tests.unit.cli.test_new_cluster import TWO, host
     ("is_terminal", "given", "driver"), [(True, None, "cephfs"), (False, None, ""), (False, "none", "none")]
 )
 def test_a_driver_is_set_by_an_answer_or_by_the_option(monkeypatch, is_terminal, given, driver):
-    monkeypatch.setattr(cluster_questions, "fitting_driver", lambda: "cephfs")
+    monkeypatch.setattr(questions, "fitting_driver", lambda: "cephfs")
     monkeypatch.setattr(click, "prompt", lambda _question, default, err: default)
     for stream in (sys.stdin, sys.stderr):
         monkeypatch.setattr(stream, "isatty", lambda: is_terminal)

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.cli.tables import facts_text, span, table_text, text_of
+from ctdbpy.cli.ctdbctl.framework.tables import facts_text, span, table_text, text_of
 
 ROWS = [
     {"pnn": 0, "state": "OK", "reason": "no event script says otherwise", "well": True},

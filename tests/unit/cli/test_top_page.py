@@ -7,7 +7,7 @@ import copy
 import re
 from typing import Any
 
-from ctdbpy.cli.top_page import page
+from ctdbpy.cli.ctdbctl.top.screen import page
 
 COUNTERS = {
     "total_calls": 1000,

@@ -21,9 +21,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ctdbpy.store.lifeline import die_with_parent
+from ctdbpy.store.workers.pdeathsig import die_with_parent
 
-LIBRARIES = ("click", "ctdbpy.client.commands.table", "ctdbpy.config.service_files", "ctdbpy.host.scripts")
+LIBRARIES = (
+    "click",
+    "ctdbpy.admin.commands.table",
+    "ctdbpy.config.validation.service_files",
+    "ctdbpy.host.scripts",
+)
 
 
 class WarmPython:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.client.remote.credentials import Credentials
+from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.errors import ClientError
 
 GIVEN = Credentials("-----BEGIN CERTIFICATE-----\nTUlJ\n-----END CERTIFICATE-----\n", token="hush")

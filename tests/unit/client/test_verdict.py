@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.client.verdict import SUSPENDED, TROUBLE, Level, Sight, judge
+from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE, Level, Sight, judge
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import Iface, NodeEntry, Reason, SockAddr
 

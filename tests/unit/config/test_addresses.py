@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from ctdbpy.config.addresses import host_has
+from ctdbpy.config.parsing.addresses import host_has
 
 HERE = ["10.9.0.3", "10.9.0.4", "10.9.0.5", "fd00::3", "fd00::4", "fd00::5", "127.0.0.1", "127.0.0.9", "::1"]
 #: Addresses of the same networks, behind the router, and of no network here.
@@ -26,7 +26,7 @@ HOST = """
     exec "$0" -c "$2"
 """
 ASK = f"""
-from ctdbpy.config.addresses import host_has
+from ctdbpy.config.parsing.addresses import host_has
 print(*(address for address in {HERE + ELSEWHERE} if host_has(address)))
 """
 

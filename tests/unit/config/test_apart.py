@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config import apart
+from ctdbpy.config import parse_subprocess
 from ctdbpy.config.configuration import load_cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ConfigError
@@ -20,17 +20,17 @@ TEXT = "nodes: [{number: 0, address: 10.0.0.1}]\naddresses:\n" + "".join(
 @pytest.fixture
 def paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Paths:
     """Paths with a size limit so low that every file counts as large."""
-    monkeypatch.setattr(apart, "SMALL_BYTES", 0)
-    monkeypatch.setattr(apart, "load", None)
-    monkeypatch.setattr(apart, "load_cluster", None)
+    monkeypatch.setattr(parse_subprocess, "SMALL_BYTES", 0)
+    monkeypatch.setattr(parse_subprocess, "load", None)
+    monkeypatch.setattr(parse_subprocess, "load_cluster", None)
     return Paths.from_environment({"CTDB_TEST_MODE": "1", "CTDB_BASE": str(tmp_path)})
 
 
 def test_a_separate_process_reads_the_same(paths: Paths) -> None:
     here = load_cluster(TEXT, "cluster.yaml", paths, number=0)
-    assert apart.load_given(TEXT, "cluster.yaml", paths, 0) == here
+    assert parse_subprocess.load_given(TEXT, "cluster.yaml", paths, 0) == here
     paths.cluster.write_text(TEXT)
-    found = apart.load_kept(paths, 0)
+    found = parse_subprocess.load_kept(paths, 0)
     assert found.public_addresses == here.public_addresses
     assert found.cluster is not None and here.cluster is not None
     assert found.cluster.digest == here.cluster.digest
@@ -38,4 +38,4 @@ def test_a_separate_process_reads_the_same(paths: Paths) -> None:
 
 def test_mistakes_are_reported_as_usual(paths: Paths) -> None:
     with pytest.raises(ConfigError, match=r"cluster\.yaml:\d+: .*nonsense"):
-        apart.load_given(TEXT + "nonsense: 1\n", "cluster.yaml", paths, 0)
+        parse_subprocess.load_given(TEXT + "nonsense: 1\n", "cluster.yaml", paths, 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.config.authority import needs_administrator
+from ctdbpy.config.validation.privileged_changes import needs_administrator
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.config.cluster_edits import with_setting
-from ctdbpy.config.cluster_reader import read_cluster
-from ctdbpy.config.table import SETTINGS
+from ctdbpy.config.schema.table import SETTINGS
+from ctdbpy.config.yaml.edits import with_setting
+from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.errors import ConfigError
 from tests.tidy.tree import ROOT
 

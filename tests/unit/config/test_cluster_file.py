@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.config.cluster_file import ScriptOption
-from ctdbpy.config.cluster_reader import read_cluster
 from ctdbpy.config.cluster_settings import own_node
 from ctdbpy.config.configuration import Configuration, cluster_problems, host_problems, load, load_cluster
-from ctdbpy.config.nodes import NodeAddress
+from ctdbpy.config.parsing.values import Quorum
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.public_addresses import PublicAddress
-from ctdbpy.config.values import Quorum
+from ctdbpy.config.schema.cluster_file import ScriptOption
+from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.public_addresses import PublicAddress
+from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
 

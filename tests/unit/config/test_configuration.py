@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.configuration import Configuration, host_problems, load
-from ctdbpy.config.nodes import NodeAddress
+from ctdbpy.config.parsing.values import Quorum
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.public_addresses import PublicAddress
-from ctdbpy.config.settings import Settings
-from ctdbpy.config.values import Quorum
+from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.public_addresses import PublicAddress
+from ctdbpy.config.schema.settings import Settings
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.files import FILE_BYTES_MAX, decode_text, read_text
+from ctdbpy.config.parsing.files import FILE_BYTES_MAX, decode_text, read_text
 from ctdbpy.errors import ConfigError
 
 CLEAN = "[cluster]\n    port = 4379\n"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.home_nodes import load_home_nodes, parse_home_nodes
+from ctdbpy.config.legacy.home_nodes import load_home_nodes, parse_home_nodes
 from ctdbpy.errors import ConfigError
 
 

@@ -12,17 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.config.cluster_file import ClusterAddress, ClusterFile, ClusterNode, Given, ScriptOption
-from ctdbpy.config.cluster_reader import read_cluster
-from ctdbpy.config.cluster_writer import cluster_text
 from ctdbpy.config.configuration import Configuration, load_cluster, load_files
-from ctdbpy.config.importing import import_files, import_nodes
-from ctdbpy.config.locks import read_deprecated_lock, read_lock
-from ctdbpy.config.paths import Paths
-from ctdbpy.config.script_options import parse_script_options, script_options_text
-from ctdbpy.config.storage import read_storage_driver
-from ctdbpy.config.table import SETTINGS
-from ctdbpy.config.values import (
+from ctdbpy.config.importer import import_files, import_nodes
+from ctdbpy.config.legacy.script_options import parse_script_options, script_options_text
+from ctdbpy.config.parsing.values import (
     read_automatic,
     read_boolean,
     read_command,
@@ -38,6 +31,13 @@ from ctdbpy.config.values import (
     read_string,
     read_transport,
 )
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode, Given, ScriptOption
+from ctdbpy.config.schema.cluster_lock import read_deprecated_lock, read_lock
+from ctdbpy.config.schema.storage import read_storage_driver
+from ctdbpy.config.schema.table import SETTINGS
+from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.config.yaml.writer import cluster_text
 from ctdbpy.errors import ConfigError
 
 CONF = """\

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.config.inifile import Item, Malformed, Option, Section, parse_items
+from ctdbpy.config.parsing.inifile import Item, Malformed, Option, Section, parse_items
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.iscsi_targets import Declaration, load, parse
+from ctdbpy.config.services.iscsi_targets import Declaration, load, parse
 from ctdbpy.errors import ConfigError
 from ctdbpy.services.iscsi import stgt
 from tests.unit.services.stand import ROOT

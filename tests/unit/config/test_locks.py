@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config import locks
 from ctdbpy.config.configuration import (
     Configuration,
     host_problems,
@@ -16,10 +15,11 @@ from ctdbpy.config.configuration import (
     load_cluster,
     load_files,
 )
-from ctdbpy.config.mounts import Mount
+from ctdbpy.config.parsing.values import Quorum
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.settings import load_ctdb_conf
-from ctdbpy.config.values import Quorum
+from ctdbpy.config.schema import cluster_lock
+from ctdbpy.config.schema.mounts import Mount
+from ctdbpy.config.schema.settings import load_ctdb_conf
 from ctdbpy.errors import ConfigError
 
 NODES = "nodes:\n- {number: 0, address: 127.0.0.1}\n- {number: 1, address: 127.0.0.2}\n"
@@ -82,11 +82,11 @@ def test_a_path_without_its_first_slash_is_accepted_only_if_it_excludes_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     conf = b"[cluster]\ncluster lock = clusterfs/lock\n"
-    monkeypatch.setattr(locks, "mount_of", lambda path: Mount("/clusterfs", "ceph", "10.0.0.1:/"))
+    monkeypatch.setattr(cluster_lock, "mount_of", lambda path: Mount("/clusterfs", "ceph", "10.0.0.1:/"))
     lock, (warning,) = from_conf(tmp_path, conf)
     assert lock == "/clusterfs/lock"
     assert "it is the file '/clusterfs/lock'; write the full path" in warning
-    monkeypatch.setattr(locks, "mount_of", lambda path: OWN)
+    monkeypatch.setattr(cluster_lock, "mount_of", lambda path: OWN)
     with pytest.raises(ConfigError, match="on a disk of this host"):
         from_conf(tmp_path, conf)
 
@@ -127,13 +127,13 @@ def test_a_lock_program_must_exist_and_be_executable(tmp_path: Path) -> None:
 
 
 def test_a_lock_on_a_local_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(locks, "mount_of", lambda path: OWN)
+    monkeypatch.setattr(cluster_lock, "mount_of", lambda path: OWN)
     (warning,) = host_warnings(from_yaml(tmp_path, "/cluster/lock"))
     assert warning == (
         "cluster.yaml:4: cluster lock: '/cluster/lock' lies on a disk of this host "
         "(ext4 '/dev/sda1', mounted at '/'), where other nodes cannot see it; "
         "mount the cluster file system, or name a file on it"
     )
-    monkeypatch.setattr(locks, "mount_of", lambda path: Mount("/cluster", "nfs4", "server:/"))
+    monkeypatch.setattr(cluster_lock, "mount_of", lambda path: Mount("/cluster", "nfs4", "server:/"))
     assert host_warnings(from_yaml(tmp_path, "/cluster/lock")) == ()
     assert host_warnings(from_yaml(tmp_path, "none")) == ()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.mounts import LINKS_MAX, cluster_mounts, mount_of
+from ctdbpy.config.schema.mounts import LINKS_MAX, cluster_mounts, mount_of
 
 #: id parent device ROOT PLACE options - KIND SOURCE options
 TABLE = r"""

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.nodes import NodeAddress, load_nodes, node_port, parse_nodes, remarks
+from ctdbpy.config.schema.nodes import NodeAddress, load_nodes, node_port, parse_nodes, remarks
 from ctdbpy.errors import ConfigError
 
 THREE = (NodeAddress(0, "10.0.0.1"), NodeAddress(1, "0.0.0.0", deleted=True), NodeAddress(2, "10.0.0.3"))
@@ -91,7 +91,7 @@ def test_a_missing_command_is_reported(source: str, why: str) -> None:
 
 
 def test_a_hanging_command_is_ended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ctdbpy.config.nodes.NODES_COMMAND_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("ctdbpy.config.schema.nodes.NODES_COMMAND_TIMEOUT_S", 0.05)
     with pytest.raises(ConfigError, match="did not end within"):
         load_nodes("!sleep 30")
 

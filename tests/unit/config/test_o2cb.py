@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config import o2cb
-from ctdbpy.config.o2cb import StackCluster, StackNode
+from ctdbpy.config.services import o2cb
+from ctdbpy.config.services.o2cb import StackCluster, StackNode
 from ctdbpy.errors import ConfigError
 
 TWO = StackCluster("store", (StackNode(0, "alpha", "10.0.0.1"), StackNode(1, "beta", "10.0.0.2", 7778)))

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.configuration import load_files
-from ctdbpy.config.importing import import_files
-from ctdbpy.config.old_names import advice
+from ctdbpy.config.importer import import_files
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.old_names import advice
 
 OLD = """\
 # Options to ctdbd, read by ctdbd_wrapper(1)

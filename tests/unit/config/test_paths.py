@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.settings import Settings
+from ctdbpy.config.schema.settings import Settings
 from ctdbpy.errors import ConfigError
 
 

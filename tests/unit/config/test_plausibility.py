@@ -10,7 +10,7 @@ import pytest
 
 from ctdbpy.config.configuration import Configuration, load, load_cluster
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.plausibility import fixed_addresses, mistakes_of
+from ctdbpy.config.validation.plausibility import fixed_addresses, mistakes_of
 from ctdbpy.errors import ConfigError
 
 ALONE = "nodes: [{number: 0, address: 127.0.0.1}]\n"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.public_addresses import (
+from ctdbpy.config.schema.public_addresses import (
     PublicAddress,
     ignored_words,
     load_public_addresses,

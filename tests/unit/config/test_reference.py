@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.reference import DOCUMENTS, SECTIONS
-from ctdbpy.config.table import SETTINGS
+from ctdbpy.config.manuals.reference import DOCUMENTS, SECTIONS
+from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
@@ -20,7 +20,9 @@ PLACES = {"settings.md": DOCS / "settings.md", "ctdbpy.conf.5": DOCS / "man" / "
 
 @pytest.mark.parametrize("name", DOCUMENTS)
 def test_the_committed_document_is_current(name: str) -> None:
-    assert PLACES[name].read_text() == DOCUMENTS[name](), f"run: python -m ctdbpy.config.reference {name}"
+    assert PLACES[name].read_text() == DOCUMENTS[name](), (
+        f"run: python -m ctdbpy.config.manuals.reference {name}"
+    )
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)
@@ -38,7 +40,7 @@ def test_every_section_has_an_introduction() -> None:
 
 def test_the_program_prints_the_requested_document() -> None:
     for name, arguments in (("settings.md", []), ("ctdbpy.conf.5", ["ctdbpy.conf.5"])):
-        argv = [sys.executable, "-m", "ctdbpy.config.reference", *arguments]
+        argv = [sys.executable, "-m", "ctdbpy.config.manuals.reference", *arguments]
         assert (
             subprocess.run(argv, capture_output=True, timeout=60, check=True).stdout.decode()
             == DOCUMENTS[name]()

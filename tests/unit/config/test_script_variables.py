@@ -10,7 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.script_variables import VARIABLES, WITHOUT_EFFECT, number, why_not_value, why_unknown
+from ctdbpy.config.schema.script_variables import (
+    VARIABLES,
+    WITHOUT_EFFECT,
+    number,
+    why_not_value,
+    why_unknown,
+)
 
 ROOT = Path(__file__).resolve().parents[3]
 #: Set by the daemon or by the scripts themselves, not by an administrator.

@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.config.configuration import load_cluster
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.secrets import file_mode, open_to_all
+from ctdbpy.config.validation.secrets import file_mode, open_to_all
 
 NODES = "nodes: [{number: 0, address: 10.0.0.1}]\n"
 

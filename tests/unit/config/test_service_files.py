@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.config.configuration import load_cluster, load_files
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.service_files import Remark, check_service_files
+from ctdbpy.config.validation.service_files import Remark, check_service_files
 
 ISCSI = """\
 targets:

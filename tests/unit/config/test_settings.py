@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 import ctdbpy
-from ctdbpy.config.settings import Settings, load_ctdb_conf
-from ctdbpy.config.table import SETTINGS
-from ctdbpy.config.values import Context, Quorum
+from ctdbpy.config.parsing.values import Context, Quorum
+from ctdbpy.config.schema.settings import Settings, load_ctdb_conf
+from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.errors import ConfigError
 
 CTDB_CONFIG = "/usr/libexec/ctdb/ctdb-config"

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.cluster_reader import read_cluster
-from ctdbpy.config.cluster_writer import cluster_text
 from ctdbpy.config.configuration import Configuration, cluster_problems, load_cluster
 from ctdbpy.config.facts import changes, facts_of
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.config.yaml.writer import cluster_text
 from ctdbpy.errors import ConfigError
 
 TWO_SITES = """\

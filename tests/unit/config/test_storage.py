@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.fence_devices import Kind
 from ctdbpy.config.fences import command_fences, unusable_fencing
-from ctdbpy.config.nodes import NodeAddress
-from ctdbpy.config.settings import Settings
-from ctdbpy.config.storage import failover_cost, read_storage_driver
-from ctdbpy.config.values import Context, Invalid, Quorum
+from ctdbpy.config.parsing.values import Context, Invalid, Quorum
+from ctdbpy.config.schema.fence_devices import Kind
+from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.settings import Settings
+from ctdbpy.config.schema.storage import failover_cost, read_storage_driver
 
 _CONTEXT = Context(Path("/etc/ctdb"), print)
 _NODES = [NodeAddress(pnn, f"10.0.0.{pnn + 1}") for pnn in range(2)]

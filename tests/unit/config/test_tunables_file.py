@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.tunables_file import load_tunables
+from ctdbpy.config.legacy.tunables_file import load_tunables
 from ctdbpy.wire.tunables import Tunables
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.config.yamlfile import parse_yaml
+from ctdbpy.config.yaml.parser import parse_yaml
 from ctdbpy.errors import ConfigError
 
 NODE = "nodes:\n  - number: 0\n    address: 10.0.0.1\n"

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from ctdbpy.core.effects import DropLock, Effect, Log, LogLevel, TakeLock
 from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, NodeAddress
-from ctdbpy.core.leader.cluster_lock import CHECK_TIMEOUT_S, CHECK_WAIT_S, SLOW_S, ClusterLock
+from ctdbpy.core.membership.election.cluster_lock import CHECK_TIMEOUT_S, CHECK_WAIT_S, SLOW_S, ClusterLock
 from ctdbpy.core.state import NOBODY, NodeConfig, State
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.tunables import Tunables

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ctdbpy.core.leader.generations import following, is_later
+from ctdbpy.core.recovery.generations import following, is_later
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode
 from ctdbpy.wire.controls import Control

@@ -16,7 +16,7 @@ from ctdbpy.core.controls import TABLE
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import Defect, ReplyToClient
 from ctdbpy.core.inputs import MessageArrived
-from ctdbpy.core.requests import Reply
+from ctdbpy.core.messaging.requests import Reply
 from ctdbpy.wire.controls import Control
 from tests.unit.core.fakes import Harness, of_kind
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.core.records.descent import EPOCHS_MAX, Relation, choose, compare, continued, finished, fitted
+from ctdbpy.core.records.ancestry import EPOCHS_MAX, Relation, choose, compare, continued, finished, fitted
 from ctdbpy.wire.histories import REPLACED, Content, Copy, History
 from tests.unit.wire.strategies import STRUCTURES
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ctdbpy.core.fencing.disk_beats import (
+from ctdbpy.core.fencing.disk_heartbeat import (
     GIVE_UP_S,
     QUIET_S,
     READ_S,

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from ctdbpy.core.effects import Effect, SendMessage
 from ctdbpy.core.inputs import LeaseHeld, LinkDown, LinkUp, MessageArrived, PeerState, PeerStateChanged
-from ctdbpy.core.leader.election import NEVER, best, is_eligible
+from ctdbpy.core.membership.election.state_machine import NEVER, best, is_eligible
+from ctdbpy.core.model.roles import Role, Term
 from ctdbpy.core.quorum import Quorum
-from ctdbpy.core.roles import Role, Term
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.client.verdict import Sight, Verdict, judge
+from ctdbpy.admin.health.verdict import Sight, Verdict, judge
 from ctdbpy.core.effects import CheckFence, Fence, StopFence
 from ctdbpy.core.inputs import (
     DeviceState,
@@ -20,7 +20,7 @@ from ctdbpy.core.inputs import (
     PeerStateChanged,
     TimeElapsed,
 )
-from ctdbpy.core.node_history import TROUBLES_MAX
+from ctdbpy.core.model.node_history import TROUBLES_MAX
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from ctdbpy.core.leader.fitness import PATIENCE_S, REST_S, VACANT_S
 from ctdbpy.core.procedures import Promise
+from ctdbpy.core.recovery.step_down import PATIENCE_S, REST_S, VACANT_S
 from ctdbpy.core.state import NOBODY
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode

@@ -6,7 +6,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.core.leader.generations import following, is_later, latest
+from ctdbpy.core.recovery.generations import following, is_later, latest
 from ctdbpy.wire.constants import INVALID_GENERATION
 
 numbers = st.integers(0, 0xFFFFFFFF)

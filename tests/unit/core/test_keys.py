@@ -7,7 +7,7 @@ import pytest
 
 from ctdbpy.core.effects import ChangeKeys, Log
 from ctdbpy.core.inputs import HeartbeatsRefused, KeysRead, SignaturesSeen
-from ctdbpy.core.membership.refusals import AGAIN_S
+from ctdbpy.core.membership.rejected_heartbeats import AGAIN_S
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import Profiles

@@ -7,10 +7,10 @@ import pytest
 
 from ctdbpy.core.effects import Exit, Log
 from ctdbpy.core.inputs import ShutdownAsked
-from ctdbpy.core.leader.left_copies import that_count
-from ctdbpy.core.membership.farewell import LIMIT_S
+from ctdbpy.core.membership.graceful_leave import LIMIT_S
+from ctdbpy.core.messaging.requests import Reply
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.requests import Reply
+from ctdbpy.core.recovery.inactive_copies import that_count
 from ctdbpy.wire.constants import INVALID_GENERATION, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader

@@ -15,9 +15,9 @@ from ctdbpy.core.inputs import (
     ScriptsSeen,
     TimeElapsed,
 )
-from ctdbpy.core.own_events import OWN_EVENTS_MAX
+from ctdbpy.core.messaging.requests import Reply
+from ctdbpy.core.model.own_events import OWN_EVENTS_MAX
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.requests import Reply
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, UNKNOWN_PNN, RunState
 from ctdbpy.wire.controls import Control

@@ -7,7 +7,7 @@ import pytest
 
 from ctdbpy.core.effects import SendMessage
 from ctdbpy.core.inputs import ClockSet, LinkDown, LinkUp, MessageArrived, Paused
-from ctdbpy.core.node_history import EVENTS_MAX
+from ctdbpy.core.model.node_history import EVENTS_MAX
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control

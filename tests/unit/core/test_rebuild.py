@@ -9,9 +9,9 @@ import pytest
 
 from ctdbpy.core.effects import HoldJob, JobKind, Log, LogLevel, SendControl, SendMessage
 from ctdbpy.core.inputs import JobAnswered, MessageArrived
-from ctdbpy.core.leader import pulls
-from ctdbpy.core.leader.rebuild import Rebuild
 from ctdbpy.core.records.freezes import PACE_GO_ON, PACE_HOLD
+from ctdbpy.core.recovery import pulls
+from ctdbpy.core.recovery.rebuild import Rebuild
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag, RecoveryMode

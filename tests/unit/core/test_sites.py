@@ -7,8 +7,7 @@ import pytest
 
 from ctdbpy.core.effects import DropClient, JobKind
 from ctdbpy.core.inputs import NodeAddress
-from ctdbpy.core.leader import forwarding
-from ctdbpy.core.records import reclaims
+from ctdbpy.core.sites import commit_replication, reclaims
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32, U64
 from ctdbpy.wire.constants import DbFlag, RecordFlag, RecoveryMode
@@ -185,7 +184,7 @@ def test_a_remote_node_does_not_wait_for_ever_for_a_commit_that_was_announced():
 
 
 def test_a_remote_node_that_falls_too_far_behind_gets_a_whole_copy(monkeypatch):
-    monkeypatch.setattr(forwarding, "BEHIND_BYTES_MAX", 1)
+    monkeypatch.setattr(commit_replication, "BEHIND_BYTES_MAX", 1)
     cluster = TwoSites()
     cluster.nodes[REMOTE].hold_jobs = True
     for number in (2, 3, 4):

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.core.leader.supervisor import (
+from ctdbpy.core.leader.recovery_triggers import (
     POLL_S,
     ClusterView,
     FenceNodes,

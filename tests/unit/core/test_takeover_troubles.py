@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from ctdbpy.core.failover import run, slices
+from ctdbpy.core.failover import slices, takeover_run
 from ctdbpy.core.failover.slices import SLICE
 from ctdbpy.wire.controls import Control
 from tests.unit.core.addressed import Addressed
@@ -101,7 +101,7 @@ class Troubles:
 def test_during_any_failure_no_address_is_on_two_nodes(
     seed: int, slice_: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in (run, slices):
+    for module in (takeover_run, slices):
         monkeypatch.setattr(module, "SLICE", slice_)
     chance = random.Random(seed)
     cluster = Addressed(4)

@@ -136,7 +136,7 @@ class Daemon:
     def forked(self, kind: str = "") -> list[int]:
         """Pids of the fork server's living children, or only of each "worker" or "waiter"."""
         found = []
-        for server in self.children("ctdbpy.store.fork_server"):
+        for server in self.children("ctdbpy.store.workers.fork_server"):
             with suppress(OSError):
                 for pid in Path(f"/proc/{server}/task/{server}/children").read_text().split():
                     with suppress(OSError):

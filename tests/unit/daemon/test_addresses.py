@@ -13,7 +13,7 @@ import pytest
 from ctdbpy.core import effects
 from ctdbpy.core.inputs import AddressDone, HostAddress, HostSeen, Input, LinkState
 from ctdbpy.daemon.addresses import AddressHelper, PretendedAddresses, parse_seen
-from ctdbpy.host.children import Children
+from ctdbpy.host.process.children import Children
 from ctdbpy.wire.addresses import Connection, SockAddr
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
@@ -88,7 +88,7 @@ def test_orders_without_a_helper_go_to_the_next_one(
     def start_helper(*_arguments: object, **_options: object) -> tuple[object, socket.socket]:
         return SimpleNamespace(pid=0, kill=pytest.fail), ours
 
-    monkeypatch.setattr("ctdbpy.daemon.helper_process.start_helper", start_helper)
+    monkeypatch.setattr("ctdbpy.daemon.processes.helper_process.start_helper", start_helper)
     wake = Connection(SockAddr("10.0.0.9", 1234), SockAddr("10.0.0.1", 445))
 
     async def run() -> str:
@@ -113,4 +113,4 @@ def test_orders_without_a_helper_go_to_the_next_one(
 
 
 def test_a_daemon_in_test_mode_has_no_helper(daemon: Daemon) -> None:
-    assert daemon.children("ctdbpy.host.address_helper") == []
+    assert daemon.children("ctdbpy.daemon.helpers.address_helper") == []

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ctdbpy.daemon.batching import Batching
+from ctdbpy.daemon.loop.batching import Batching
 
 
 def share_of_batching(plain_rate, batched_rate):

@@ -20,13 +20,13 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.locks import own_disk
+from ctdbpy.config.schema.cluster_lock import own_disk
 from ctdbpy.core.effects import TakeLock, WriteLockValue
 from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
 from ctdbpy.daemon import cluster_lock
 from ctdbpy.daemon.cluster_lock import ClusterLocks
-from ctdbpy.daemon.tasks import Tasks
-from ctdbpy.host.children import Children
+from ctdbpy.daemon.loop.tasks import Tasks
+from ctdbpy.host.process.children import Children
 from ctdbpy.wire.constants import INVALID_GENERATION
 from tests.unit.daemon.conftest import command_of, is_alive, wait_until
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ctdbpy.client.configurations import troubles
+from ctdbpy.admin.configuration.comparison import troubles
 from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import changes, parse_facts
 from ctdbpy.config.paths import Paths
 from ctdbpy.core.effects import LookAtConfiguration
-from ctdbpy.daemon.configuring import ConfigurationFiles, core_nodes
+from ctdbpy.daemon.files.configuration import ConfigurationFiles, core_nodes
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.structures import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ctdbpy.daemon.event_numbers import RUN_MAX, first_number
+from ctdbpy.daemon.files.event_numbers import RUN_MAX, first_number
 
 YEAR_US = 365 * 86400 * 10**6
 

@@ -15,11 +15,11 @@ from typing import Any, TypeVar
 
 import pytest
 
-from ctdbpy.daemon.event_socket import REQUEST_BYTES_MAX, EventSocket
-from ctdbpy.daemon.events import EventRunner, LastRun, Order, Outcome, Run, script_environment
-from ctdbpy.daemon.tasks import Tasks
-from ctdbpy.host.children import Children
-from ctdbpy.host.processes import is_running
+from ctdbpy.daemon.events.event_socket import REQUEST_BYTES_MAX, EventSocket
+from ctdbpy.daemon.events.runner import EventRunner, LastRun, Order, Outcome, Run, script_environment
+from ctdbpy.daemon.loop.tasks import Tasks
+from ctdbpy.host.process.children import Children
+from ctdbpy.host.process.descriptions import is_running
 from ctdbpy.wire import events as wire
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control

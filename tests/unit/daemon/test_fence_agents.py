@@ -17,14 +17,14 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.cluster_reader import read_cluster
-from ctdbpy.config.fence_devices import FenceDevice, Kind
-from ctdbpy.daemon.fence_devices import FenceDevices, Use, _agent_input
-from ctdbpy.daemon.fencer import Fencer
-from ctdbpy.daemon.tasks import Tasks
+from ctdbpy.config.schema.fence_devices import FenceDevice, Kind
+from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.daemon.fencing.devices import FenceDevices, Use, _agent_input
+from ctdbpy.daemon.fencing.fencer import Fencer
+from ctdbpy.daemon.helpers.fencer.ipc import Answer, Deed
+from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.errors import ConfigError
-from ctdbpy.host.children import Children
-from ctdbpy.net.fence_orders import Answer, Deed
+from ctdbpy.host.process.children import Children
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.fencer.conftest import SECRET, free_port, run_controller
 

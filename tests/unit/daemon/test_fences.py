@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.fence_devices import FenceDevice, Kind, Levels
+from ctdbpy.config.schema.fence_devices import FenceDevice, Kind, Levels
 from ctdbpy.core.effects import CheckFence, Fence
 from ctdbpy.core.inputs import DeviceState, FenceChecked, Fenced, Input
-from ctdbpy.daemon.fence_devices import FenceDevices
-from ctdbpy.daemon.fencer import Fencer
-from ctdbpy.daemon.fences import Fences
-from ctdbpy.daemon.tasks import Tasks
-from ctdbpy.host.children import Children
+from ctdbpy.daemon.fencing.devices import FenceDevices
+from ctdbpy.daemon.fencing.fencer import Fencer
+from ctdbpy.daemon.fencing.fences import Fences
+from ctdbpy.daemon.loop.tasks import Tasks
+from ctdbpy.host.process.children import Children
 from tests.unit.daemon.conftest import is_alive, wait_until
 
 LIMIT_S = 30.0

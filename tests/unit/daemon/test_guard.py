@@ -15,9 +15,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from ctdbpy.daemon.poller import Poller
-from ctdbpy.store import engine as upcalls
-from ctdbpy.store.engine import Engine
+from ctdbpy.daemon.loop.poller import Poller
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.engine.engine import Engine
 from tests.unit.daemon.conftest import Cluster, Daemon, cpu_wait_s, is_alive, wait_until
 from tests.unit.daemon.test_nodes import sees
 from tests.unit.store.network import DB, call, decoded, single
@@ -129,7 +129,7 @@ def test_an_idle_loop_shows_progress(loop: Loop) -> None:
 
 
 def guard_of(daemon: Daemon) -> int:
-    found = daemon.children("ctdbpy.guard")
+    found = daemon.children("ctdbpy.daemon.helpers.guard")
     return found[0] if found else 0
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import socket
 
-from ctdbpy.daemon.helper_process import HelperSocket
+from ctdbpy.daemon.processes.helper_process import HelperSocket
 
 
 def test_the_last_words_of_a_process_are_heard_if_sending_to_it_fails() -> None:

@@ -9,7 +9,7 @@ from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any
 
-from ctdbpy.daemon.long_waits import LockWait, LongWaits
+from ctdbpy.daemon.databases.long_waits import LockWait, LongWaits
 from ctdbpy.store.tdb import Tdb
 from tests.unit.daemon.conftest import Cluster, wait_until
 from tests.unit.daemon.test_helpers import send_call
@@ -17,7 +17,7 @@ from tests.unit.daemon.test_helpers import send_call
 #: `python -m ctdbpy.daemon` with a short limit for waits.
 HASTY = """
 import sys
-from ctdbpy.daemon import long_waits
+from ctdbpy.daemon.databases import long_waits
 from ctdbpy.daemon.start import main
 long_waits.LONG_S = 0.2
 sys.exit(main())

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from ctdbpy.daemon.poller import Poller
-from ctdbpy.net.tls import RECORDS_A_KEY, TlsConnection
-from ctdbpy.store.engine import LINK_CLOSED, Engine
+from ctdbpy.daemon.loop.poller import Poller
+from ctdbpy.engine.engine import LINK_CLOSED, Engine
+from ctdbpy.net.links.tls import RECORDS_A_KEY, TlsConnection
 from ctdbpy.wire.packets import ReqMessage
 from tests.unit.store.network import GENERATION, decoded, single
 

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ctdbpy.daemon.scan_pace import FREE_PARTS, ScanPace
+from ctdbpy.daemon.databases.traverse_throttle import FREE_PARTS, ScanPace
 
 
 def rests(calls_per_s: int) -> list[int]:

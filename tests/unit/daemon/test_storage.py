@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager
 
 from ctdbpy.core.effects import ReleaseNode
 from ctdbpy.core.inputs import StoragePrepared, StorageProbed
-from ctdbpy.daemon.storage import Storage
-from ctdbpy.daemon.tasks import Tasks
-from ctdbpy.host.children import Children
+from ctdbpy.daemon.fencing.storage import Storage
+from ctdbpy.daemon.loop.tasks import Tasks
+from ctdbpy.host.process.children import Children
 
 LIMIT_S = 60
 

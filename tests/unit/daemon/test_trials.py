@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ctdbpy.client.configurations import troubles
-from ctdbpy.daemon.previous_file import PreviousFile, restore_at_start
+from ctdbpy.admin.configuration.comparison import troubles
+from ctdbpy.daemon.files.rollback_file import PreviousFile, restore_at_start
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import TrialRequest, TrialStep
 from ctdbpy.wire.structures import ConfigurationAction, TunableValue

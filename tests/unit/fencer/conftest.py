@@ -15,7 +15,7 @@ from typing import TypeVar
 
 import pytest
 
-from ctdbpy.net.fence_orders import (
+from ctdbpy.daemon.helpers.fencer.ipc import (
     TO_DAEMON,
     TO_FENCER,
     Answer,
@@ -28,7 +28,7 @@ from ctdbpy.net.fence_orders import (
     pack,
     take,
 )
-from ctdbpy.net.mailbox import Mailbox, make_memory, make_wake_fd
+from ctdbpy.daemon.helpers.fencer.shared_memory import Mailbox, make_memory, make_wake_fd
 from tests.unit.daemon.conftest import wait_until
 
 LIMIT_S = 20.0
@@ -170,7 +170,7 @@ class Process:
     """The fencer process, or another one of its room, as the daemon runs it."""
 
     def __init__(
-        self, hello: Message, module: str = "ctdbpy.fencer", descriptors: Sequence[int] = ()
+        self, hello: Message, module: str = "ctdbpy.daemon.helpers.fencer", descriptors: Sequence[int] = ()
     ) -> None:
         self.socket, theirs = socket.socketpair()
         self.socket.settimeout(LIMIT_S)

@@ -11,10 +11,10 @@ from contextlib import nullcontext
 
 import pytest
 
-from ctdbpy.config.fence_devices import FenceDevice, Kind
-from ctdbpy.daemon.fence_devices import built_in
-from ctdbpy.fencer import talks
-from ctdbpy.net.fence_orders import Deed, Device, Stop
+from ctdbpy.config.schema.fence_devices import FenceDevice, Kind
+from ctdbpy.daemon.fencing.devices import built_in
+from ctdbpy.daemon.helpers.fencer import device_protocol
+from ctdbpy.daemon.helpers.fencer.ipc import Deed, Device, Stop
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.fencer.conftest import EXPIRING_S, SECRET, Box, Process, free_port, ipmi
 
@@ -103,10 +103,10 @@ def test_a_refused_request_is_not_repeated(goes_off: bool) -> None:
         def turn(self, *, on):
             assert not requests
             requests.append(on)
-            raise talks.DeviceError("refused")
+            raise device_protocol.DeviceError("refused")
 
-    with nullcontext() if goes_off else pytest.raises(talks.DeviceError, match="refused"):
-        list(talks.switch(Refusing(), on=False))
+    with nullcontext() if goes_off else pytest.raises(device_protocol.DeviceError, match="refused"):
+        list(device_protocol.switch(Refusing(), on=False))
     assert requests == [False]
 
 

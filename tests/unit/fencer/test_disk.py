@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.net.fence_orders import (
+from ctdbpy.daemon.helpers.fencer.ipc import (
     Deed,
     DiskEnd,
     DiskHello,
@@ -40,7 +40,7 @@ def begin(disk: Path) -> Iterator[Begin]:
     os.ftruncate(lease_fd, mmap.PAGESIZE)
 
     def start(pnn: int, path: Path = disk) -> Process:
-        running.append(Process(DiskHello(str(path), pnn), "ctdbpy.fencer.disk", [lease_fd]))
+        running.append(Process(DiskHello(str(path), pnn), "ctdbpy.daemon.helpers.fencer.disk", [lease_fd]))
         running[-1].send(DiskTell(3, still=False))
         return running[-1]
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.net.fence_orders import Deed
+from ctdbpy.daemon.helpers.fencer.ipc import Deed
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.fencer.conftest import LIMIT_S, Box, Process, ipmi
 

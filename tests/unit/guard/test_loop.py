@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 
 import ctdbpy
-from ctdbpy.net import orders
-from ctdbpy.net.heartbeats import Heartbeats
-from ctdbpy.net.notices import decode
-from ctdbpy.net.orders import Carried, Hello, Words
+from ctdbpy.net.heartbeats import guard_ipc
+from ctdbpy.net.heartbeats.guard_ipc import Carried, Hello, Words
+from ctdbpy.net.heartbeats.notices import decode
+from ctdbpy.net.heartbeats.protocol import Heartbeats
 from ctdbpy.wire.cluster_keys import HEARTBEAT, ClusterKey
 
 LIMIT_S = 20.0
@@ -56,12 +56,12 @@ class Stand:
         self.control, theirs = socket.socketpair()
         with theirs:
             self.process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "ctdbpy.guard", "0"],
+                [sys.executable, "-P", "-m", "ctdbpy.daemon.helpers.guard", "0"],
                 stdin=theirs.fileno(),
                 stderr=subprocess.PIPE,
                 env={**os.environ, "PYTHONPATH": str(Path(ctdbpy.__file__).parent.parent)},
             )
-        hello = orders.pack_hello(Hello(0, self.port, False, carries))
+        hello = guard_ipc.pack_hello(Hello(0, self.port, False, carries))
         self.wake_fd = os.eventfd(0, os.EFD_NONBLOCK)
         fds = [self.memory_fd, self.own_socket.fileno(), self.wake_fd]
         socket.send_fds(self.control, [hello], fds)
@@ -86,10 +86,10 @@ class Stand:
         self.control.sendall(data)
 
     def begin(self, needed: int = 1) -> None:
-        self.order(orders.pack_peers(enumerate(self.addresses)))
-        self.order(orders.pack_limits(20_000, 5, 300_000, 60_000_000))
+        self.order(guard_ipc.pack_peers(enumerate(self.addresses)))
+        self.order(guard_ipc.pack_limits(20_000, 5, 300_000, 60_000_000))
         self.peer.set_limits(20_000, 5, 300_000)
-        self.order(orders.pack_tell(needed, NOBODY, (1,), False, 5))
+        self.order(guard_ipc.pack_tell(needed, NOBODY, (1,), False, 5))
 
     def until(self, claim: Callable[[], object]) -> None:
         """Play the other node until the claim holds."""
@@ -110,14 +110,14 @@ class Stand:
                     self.peer_socket.sendto(data, (self.addresses[0], self.port))
             for _pnn, data in self.peer.take_carried():
                 if self.has_link:
-                    self.order(orders.pack_carried(Carried(1, data)))
+                    self.order(guard_ipc.pack_carried(Carried(1, data)))
 
     def _take(self) -> None:
         data = self.control.recv(65536)
         if not data:
             return
         self.received += data
-        for frame in orders.take_frames(self.received):
+        for frame in guard_ipc.take_frames(self.received):
             if isinstance(frame, Words):
                 assert frame == Words(True, "running")
             elif isinstance(frame, Carried):
@@ -164,16 +164,16 @@ def test_two_nodes_confirm_each_other_and_the_daemon_sees_the_lease(stand: Stand
 
 def test_no_lease_is_written_before_the_daemon_has_said_whether_it_needs_one(stand: Stand) -> None:
     struct.pack_into("<q", stand.page, 8, 7)
-    stand.order(orders.pack_peers(enumerate(stand.addresses)))
+    stand.order(guard_ipc.pack_peers(enumerate(stand.addresses)))
     stand.until(lambda: len(stand.datagrams) > 2)
     assert stand.serve_until_us == 7
-    stand.order(orders.pack_tell(0, NOBODY, (1,), False, 5))
+    stand.order(guard_ipc.pack_tell(0, NOBODY, (1,), False, 5))
     stand.until(lambda: stand.serve_until_us == 0)
 
 
 def test_addresses_may_be_held_although_the_leader_does_not_confirm(stand: Stand) -> None:
     stand.begin()
-    stand.order(orders.pack_tell(1, 7, (1,), False, 5, keeps=True))
+    stand.order(guard_ipc.pack_tell(1, 7, (1,), False, 5, keeps=True))
     stand.until(lambda: stand.hold_until_us > now_us() and stand.serve_until_us == 1)
 
 
@@ -191,7 +191,7 @@ def test_silence_ends_the_lease_and_is_reported(stand: Stand) -> None:
 def test_in_a_large_calm_cluster_leases_go_on_and_silence_is_reported(stand: Stand) -> None:
     stand.begin()
     net = stand.addresses[0].rpartition(".")[0]
-    stand.order(orders.pack_peers((pnn, f"{net}.{pnn + 1}") for pnn in range(10)))
+    stand.order(guard_ipc.pack_peers((pnn, f"{net}.{pnn + 1}") for pnn in range(10)))
     stand.until(stand.is_confirmed)
     # After a second without news, the guard reads heartbeats in batches.
     calm_us = now_us() + 1_500_000
@@ -281,7 +281,7 @@ def test_heartbeats_from_an_unknown_address_are_ignored(stand: Stand) -> None:
 
 def test_the_guard_signs_with_the_keys_that_it_is_given(stand: Stand) -> None:
     key = ClusterKey("00000007", bytes(range(32)))
-    stand.order(orders.pack_keys((key,), only_signed=True))
+    stand.order(guard_ipc.pack_keys((key,), only_signed=True))
     stand.peer.set_keys(((7, key.derive(HEARTBEAT)),), True)
     stand.begin()
     stand.until(stand.is_confirmed)

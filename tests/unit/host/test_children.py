@@ -18,7 +18,7 @@ from typing import TypeVar
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.children import Child, Children, Exit
+from ctdbpy.host.process.children import Child, Children, Exit
 
 T = TypeVar("T")
 
@@ -247,7 +247,7 @@ def test_a_worker_talks_over_a_socket_passed_to_it() -> None:
 
 ORPHAN = """
 import asyncio, os, signal
-from ctdbpy.host.children import Children
+from ctdbpy.host.process.children import Children
 async def main():
     ours, theirs = os.pipe()
     child = Children().spawn(["sh", "-c", "echo up; exec sleep 60"], stdout=theirs)
@@ -266,7 +266,7 @@ def test_a_child_dies_with_a_killed_daemon() -> None:
 
 ORPHAN_TOLD = """
 import asyncio, os, signal, sys
-from ctdbpy.host.children import Children
+from ctdbpy.host.process.children import Children
 async def main():
     ours, theirs = os.pipe()
     script = f"trap 'echo told > {sys.argv[1]}; exit' TERM; echo up; while :; do sleep 0.02; done"

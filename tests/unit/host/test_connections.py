@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.host import connections
-from ctdbpy.host.connections import TcpSocket, list_sockets
-from ctdbpy.host.netlink import Netlink
+from ctdbpy.host.ip import connections
+from ctdbpy.host.ip.connections import TcpSocket, list_sockets
+from ctdbpy.host.ip.netlink import Netlink
 
 #: A protocol for which no kernel has sockets.
 NOBODYS_PROTOCOL = 253

@@ -6,8 +6,8 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.host import dead_man, nftables
-from ctdbpy.host.dead_man import DeadMan
+from ctdbpy.host.ip import dead_man_switch, nftables
+from ctdbpy.host.ip.dead_man_switch import DeadMan
 
 HELD = [b"\xc0\0\2\1"]
 
@@ -51,8 +51,8 @@ def test_rules_that_can_be_neither_renewed_nor_removed_are_tried_again_soon(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     clock = Clock()
-    monkeypatch.setattr(dead_man, "time", clock)
-    monkeypatch.setattr(dead_man, "Nftables", Balky)
+    monkeypatch.setattr(dead_man_switch, "time", clock)
+    monkeypatch.setattr(dead_man_switch, "Nftables", Balky)
     said: list[str] = []
     switch = DeadMan(said.append)
     switch.watch(HELD, 0.3)
@@ -89,9 +89,9 @@ def test_without_a_lease_nothing_is_watched(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_many_addresses_need_one_command_for_each_table() -> None:
     addresses = [b"\xc0\0\2\1", b"\xc0\0\2\2", bytes(15) + b"\1"]
-    assert dead_man._elements("add", addresses) == (
+    assert dead_man_switch._elements("add", addresses) == (
         "add element arp ctdbpy held4 { 192.0.2.1, 192.0.2.2 }\n"
         "add element inet ctdbpy held4 { 192.0.2.1, 192.0.2.2 }\n"
         "add element inet ctdbpy held6 { ::1 }\n"
     )
-    assert dead_man._elements("add", []) == ""
+    assert dead_man_switch._elements("add", []) == ""

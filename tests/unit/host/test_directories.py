@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.directories import ensure_directories
+from ctdbpy.host.files.directories import ensure_directories
 
 
 def mode_of(path: Path) -> int:

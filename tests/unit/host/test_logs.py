@@ -18,10 +18,10 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.host import logs as logs_module
-from ctdbpy.host.floods import AT_ONCE
-from ctdbpy.host.logs import NOTICE, Logs, python_level
-from ctdbpy.host.syslog import LINE_BYTES_MAX, SyslogHandler
+from ctdbpy.host.logging import logs as logs_module
+from ctdbpy.host.logging.logs import NOTICE, Logs, python_level
+from ctdbpy.host.logging.rate_limit import AT_ONCE
+from ctdbpy.host.logging.syslog import LINE_BYTES_MAX, SyslogHandler
 
 LOG = logging.getLogger("ctdbpy.daemon")
 

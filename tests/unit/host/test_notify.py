@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.host.notify import Notifier
+from ctdbpy.host.process.sd_notify import Notifier
 
 
 @pytest.fixture(params=["path", "abstract"])

@@ -12,8 +12,16 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.host import ocfs2_heartbeats as heartbeats
-from ctdbpy.host.ocfs2_heartbeats import Beat, Life, Region, parse_beat, read_beats, region_on, watch
+from ctdbpy.services.storage.ocfs2 import heartbeats
+from ctdbpy.services.storage.ocfs2.heartbeats import (
+    Beat,
+    Life,
+    Region,
+    parse_beat,
+    read_beats,
+    region_on,
+    watch,
+)
 
 
 def block(node: int, clock_s: int = 1_700_000_000, generation: int = 7) -> bytes:

@@ -15,7 +15,7 @@ import pytest
 import ctdbpy
 import ctdbpy.host
 from ctdbpy.errors import HostError
-from ctdbpy.host.own_build import OwnBuild
+from ctdbpy.host.process.package_snapshot import OwnBuild
 
 
 @pytest.fixture

@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.pidfile import PidFile
+from ctdbpy.host.process.pidfile import PidFile
 
 HOLD = """
 import sys
 from pathlib import Path
-from ctdbpy.host.pidfile import PidFile
+from ctdbpy.host.process.pidfile import PidFile
 held = PidFile.acquire(Path(sys.argv[1]))
 print("held", flush=True)
 sys.stdin.read()

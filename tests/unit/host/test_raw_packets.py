@@ -6,8 +6,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.host import raw_packets
-from ctdbpy.host.raw_packets import ArpKind, Segment, TcpFlag
+from ctdbpy.host.ip import raw_packets
+from ctdbpy.host.ip.raw_packets import ArpKind, Segment, TcpFlag
 
 _CARD = bytes.fromhex("020000000001")
 _IPV4 = bytes((10, 0, 0, 7))

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.root
 HEAD = """
 import json, mmap, os, resource, subprocess, sys
 from pathlib import Path
-from ctdbpy.host.realtime import *
+from ctdbpy.host.process.realtime import *
 def locked_kib():
     line = next(l for l in Path("/proc/self/status").read_text().splitlines() if l.startswith("VmLck:"))
     return int(line.split()[1])

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.host.children import Children
+from ctdbpy.host.process.children import Children
+from ctdbpy.host.process.stacks import describe_group
 from ctdbpy.host.scripts import ScriptEnd, ScriptsRun, enable_script, last_words, list_scripts
-from ctdbpy.host.stacks import describe_group
 
 LIMIT_S = 30.0
 

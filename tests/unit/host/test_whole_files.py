@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.host.whole_files import put_in_place, replace_file
+from ctdbpy.host.files.atomic import put_in_place, replace_file
 
 
 def test_data_then_name_then_directory_reach_the_disk(

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ctdbpy.lab.places import Actor, Keeping, Place
+from ctdbpy.lab.namespaces.state_dirs import Actor, Keeping, Place
 
 GONE = Actor(pid=1 << 22, start_ticks=1)
 

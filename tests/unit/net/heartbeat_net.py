@@ -9,8 +9,8 @@ import random
 from collections import deque
 from collections.abc import Callable
 
-from ctdbpy.net.heartbeats import Heartbeats
-from ctdbpy.net.notices import Event
+from ctdbpy.net.heartbeats.notices import Event
+from ctdbpy.net.heartbeats.protocol import Heartbeats
 
 MS = 1000
 S = 1_000_000

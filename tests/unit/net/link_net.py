@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.net.links import Links
-from ctdbpy.net.listening import listen
-from ctdbpy.net.tcp_info import unanswered
-from ctdbpy.net.tls import TlsConnection
+from ctdbpy.net.links.listener import listen
+from ctdbpy.net.links.node_links import Links
+from ctdbpy.net.links.tcp_info import unanswered
+from ctdbpy.net.links.tls import TlsConnection
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates
 from ctdbpy.wire.mtu import MtuFault

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.net.heartbeats import Heartbeats
+from ctdbpy.net.heartbeats.protocol import Heartbeats
 from tests.unit.net.heartbeat_net import MS, NOBODY, START_US, Net, S, boots
 
 # -- datagrams that do not arrive although the link stands ------------------------------------

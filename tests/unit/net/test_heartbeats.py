@@ -8,7 +8,7 @@ import struct
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ctdbpy.net.heartbeats import Heartbeats
+from ctdbpy.net.heartbeats.protocol import Heartbeats
 from tests.unit.net.heartbeat_net import MS, NOBODY, START_US, Net, S, boots
 
 

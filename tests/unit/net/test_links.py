@@ -12,12 +12,12 @@ import socket
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.net import links
-from ctdbpy.net.callers import why_not_of
-from ctdbpy.net.explaining import explain, explain_end
-from ctdbpy.net.listening import listen, listen_as_one_of
-from ctdbpy.net.peers import RETRY_FIRST_S
-from ctdbpy.net.ports import PRIVILEGED_PORTS
+from ctdbpy.net.links import node_links
+from ctdbpy.net.links.errno_hints import explain, explain_end
+from ctdbpy.net.links.listener import listen, listen_as_one_of
+from ctdbpy.net.links.peers import RETRY_FIRST_S
+from ctdbpy.net.links.pending_accepts import why_not_of
+from ctdbpy.net.links.source_ports import PRIVILEGED_PORTS
 from ctdbpy.wire.packets import ReqCall
 from tests.unit.net.link_net import LIMIT_S, Network, Node, call, ends, keepalive
 
@@ -37,7 +37,10 @@ def test_a_link_is_up_when_both_directions_stand() -> None:
             for connection, _pnn, _outgoing in node.sockets.values():
                 assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
                 assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-                assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == links.SILENCE_MS
+                assert (
+                    connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
+                    == node_links.SILENCE_MS
+                )
 
     network.run(scenario)
 
@@ -52,12 +55,12 @@ def test_a_node_that_starts_late_is_connected_within_half_of_the_longest_wait() 
         # Until the first node tries only once a second, and has just tried.
         await first.until(lambda: first.logged)
         await first.stays(lambda: len(first.logged) == 1, 1.6)
-        assert first.links._peers[1].retry_s == links.RETRY_LAST_S
+        assert first.links._peers[1].retry_s == node_links.RETRY_LAST_S
         began_s = loop.time()
         second = network.node(1)
         await first.until(lambda: first.is_up)
         await second.until(lambda: second.is_up)
-        assert loop.time() - began_s < links.RETRY_LAST_S / 2
+        assert loop.time() - began_s < node_links.RETRY_LAST_S / 2
 
     network.run(scenario)
 
@@ -189,7 +192,7 @@ def test_port_scans_change_nothing() -> None:
 
 
 def test_a_connection_that_stays_silent_beside_a_link_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(links, "CALLER_WAITS_S", 0.2)
+    monkeypatch.setattr(node_links, "CALLER_WAITS_S", 0.2)
     network = Network(2)
 
     async def scenario() -> None:
@@ -235,7 +238,7 @@ def test_a_node_that_connects_again_replaces_a_dead_link() -> None:
                 await first.until(lambda: first.is_up)
                 # The node was restarted, and sends nothing before this node has connected to it.
                 with await call(network, 1, 0):
-                    first.unanswered = links.UNANSWERED_MAX
+                    first.unanswered = node_links.UNANSWERED_MAX
                     await first.until(lambda: not first.is_up)
                     first.unanswered = 0
                     again, _address = await loop.sock_accept(mute)

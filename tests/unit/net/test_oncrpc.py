@@ -11,8 +11,8 @@ from contextlib import closing
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.net import oncrpc
-from ctdbpy.net.oncrpc import Service, Xdr, opaque, record, uint
+from ctdbpy.net.rpc import oncrpc
+from ctdbpy.net.rpc.oncrpc import Service, Xdr, opaque, record, uint
 
 LIMIT_S = 5.0
 HERE = "127.0.0.1"

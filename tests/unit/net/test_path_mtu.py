@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.net import path_mtu
-from ctdbpy.net.listening import listen
+from ctdbpy.net.links import path_mtu
+from ctdbpy.net.links.listener import listen
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.link_security import LinkSecurity
 from ctdbpy.wire.mtu import LossReport, MtuFault

@@ -9,10 +9,10 @@ import socket
 
 import pytest
 
-from ctdbpy.net import links
-from ctdbpy.net.handshakes import SPEAKS_PLAINLY
-from ctdbpy.net.listening import listen
-from ctdbpy.net.tls import TlsConnection
+from ctdbpy.net.links import node_links
+from ctdbpy.net.links.handshakes import SPEAKS_PLAINLY
+from ctdbpy.net.links.listener import listen
+from ctdbpy.net.links.tls import TlsConnection
 from ctdbpy.wire.cluster_keys import LINK, ClusterKey
 from ctdbpy.wire.link_security import LinkSecurity
 from tests.unit.net.link_net import Network, Node, call, ends, keepalive, message
@@ -144,7 +144,7 @@ def test_a_node_of_an_older_release_keeps_a_plain_link_and_is_not_disturbed() ->
 
 
 def test_no_plain_connection_replaces_a_secure_link(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(links, "CALLER_WAITS_S", 0.4)
+    monkeypatch.setattr(node_links, "CALLER_WAITS_S", 0.4)
     network = Network(2)
 
     async def scenario() -> None:
@@ -214,7 +214,7 @@ def test_a_stranger_with_another_key_or_number_is_one_line_that_says_why(
 def test_a_node_without_a_key_says_so_where_only_secure_links_are_allowed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(links, "SILENCE_S", 0.05)
+    monkeypatch.setattr(node_links, "SILENCE_S", 0.05)
     network = Network(2)
 
     async def scenario() -> None:

@@ -7,7 +7,7 @@ import hashlib
 
 import pytest
 
-from ctdbpy.net.heartbeats import Heartbeats
+from ctdbpy.net.heartbeats.protocol import Heartbeats
 from tests.unit.net.heartbeat_net import MS, NOBODY, START_US, Net, S
 
 OLD, NEW, NEXT = ((number, bytes((number,)) * 32) for number in (7, 8, 9))

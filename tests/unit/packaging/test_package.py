@@ -80,7 +80,7 @@ def test_no_module_that_the_daemon_imports_is_missing(package: Path) -> None:
             sys.executable,
             "-P",
             "-c",
-            "import sys, ctdbpy.daemon.start, ctdbpy.guard.loop; print(ctdbpy.__file__)",
+            "import sys, ctdbpy.daemon.start, ctdbpy.daemon.helpers.guard.loop; print(ctdbpy.__file__)",
         ],
         env={"PYTHONPATH": str(modules)},
         cwd="/",

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
+from ctdbpy.admin.qualify import table
+from ctdbpy.admin.qualify.actions.disks import disks_of, heartbeat_limit
+from ctdbpy.admin.qualify.actions.multipath import paths_of
+from ctdbpy.admin.qualify.checks import attributes, network, nodes
+from ctdbpy.admin.qualify.context import QUICK, Failed, NotTested, Stage
+from ctdbpy.admin.qualify.pool import Crew
+from ctdbpy.admin.qualify.remedies import kind_of, remedy
 from ctdbpy.errors import ClientError
-from ctdbpy.qualify import table
-from ctdbpy.qualify.checks import attributes, network, nodes
-from ctdbpy.qualify.crew import Crew
-from ctdbpy.qualify.deeds.disks import disks_of, heartbeat_limit
-from ctdbpy.qualify.deeds.multipath import paths_of
-from ctdbpy.qualify.remedies import kind_of, remedy
-from ctdbpy.qualify.stage import QUICK, Failed, NotTested, Stage
 
 FACTS: dict[str, Any] = {
     "versions": {"kernel": "6.1", "samba": "4.17"},

@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.qualify import pool as crews
+from ctdbpy.admin.qualify.context import Pace
+from ctdbpy.admin.qualify.pool import Crew, Hung, NodeLost, Refused
+from ctdbpy.admin.qualify.report import Outcome, Report, Verdict
+from ctdbpy.admin.qualify.run import PREFIX, Options, run
 from ctdbpy.errors import ClientError
-from ctdbpy.qualify import crew as crews
-from ctdbpy.qualify.crew import Crew, Hung, NodeLost, Refused
-from ctdbpy.qualify.report import Outcome, Report, Verdict
-from ctdbpy.qualify.run import PREFIX, Options, run
-from ctdbpy.qualify.stage import Pace
 
 WORKER = [sys.executable, "-P", "-m", "ctdbpy.cli", "qualify", "--worker"]
 PACE = Pace("test", seconds=0.1, hands=1, pause_s=0, rounds=3, files=5, patience_s=10.0)
@@ -49,8 +49,8 @@ def test_a_local_file_system_passes_and_nothing_is_left(
     crew: Crew, place: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # A process that waits for a CPU would count as a slow file system.
-    monkeypatch.setattr("ctdbpy.qualify.checks.locks._WAKE_S", PACE.patience_s)
-    monkeypatch.setattr("ctdbpy.qualify.checks.data._AT_ONCE_S", PACE.patience_s)
+    monkeypatch.setattr("ctdbpy.admin.qualify.checks.locks._WAKE_S", PACE.patience_s)
+    monkeypatch.setattr("ctdbpy.admin.qualify.checks.data._AT_ONCE_S", PACE.patience_s)
     (place / f"{PREFIX}1000-abcd").mkdir()
     (place / "users.txt").write_text("kept")
     report = go(crew, place, "places", "locks", "data", "names")

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.cli.qualify_text import changes_text, text_of
+from ctdbpy.admin.qualify import saved_reports
+from ctdbpy.admin.qualify.html_report import page_of
+from ctdbpy.admin.qualify.report import Distribution, Machine, Outcome, Report, Result, Verdict, compare
+from ctdbpy.cli.ctdbctl.qualify.text_report import changes_text, text_of
 from ctdbpy.errors import ClientError
-from ctdbpy.qualify import saved
-from ctdbpy.qualify.page import page_of
-from ctdbpy.qualify.report import Distribution, Machine, Outcome, Report, Result, Verdict, compare
 
 PASSED = Result(
     "locks.woken",
@@ -136,13 +136,13 @@ def test_a_node_keeps_the_newest_reports(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setenv("CTDB_TEST_MODE", "1")
     monkeypatch.setenv("CTDB_BASE", str(tmp_path))
     with pytest.raises(ClientError, match=r"this node has none"):
-        saved.newest()
-    kept = [report(PASSED, tested_at=1e9 + number) for number in range(saved.KEPT + 3)]
+        saved_reports.newest()
+    kept = [report(PASSED, tested_at=1e9 + number) for number in range(saved_reports.KEPT + 3)]
     for each in kept:
-        saved.keep(json.dumps(each.as_data()), saved.file_name(each))
-    (saved.directory() / "999999999999.json").write_text("{")
-    assert len([*saved.reports()]) == saved.KEPT
-    assert saved.newest("/clusterfs").tested_at == kept[-1].tested_at
-    assert saved.before(kept[-1]).tested_at == kept[-2].tested_at
+        saved_reports.keep(json.dumps(each.as_data()), saved_reports.file_name(each))
+    (saved_reports.directory() / "999999999999.json").write_text("{")
+    assert len([*saved_reports.reports()]) == saved_reports.KEPT
+    assert saved_reports.newest("/clusterfs").tested_at == kept[-1].tested_at
+    assert saved_reports.before(kept[-1]).tested_at == kept[-2].tested_at
     with pytest.raises(ClientError, match=r"of '/elsewhere'"):
-        saved.newest("/elsewhere")
+        saved_reports.newest("/elsewhere")

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.api.qualified import LastRun
-from ctdbpy.client.commands.cluster import ClusterStatus, Verdict
-from ctdbpy.client.commands.states import NodeState
-from ctdbpy.qualify import saved
-from ctdbpy.qualify.report import Machine, Outcome, Report, Result
-from ctdbpy.qualify.since import last_pass, with_qualification
-from ctdbpy.qualify.versions import mount_facts, versions
+from ctdbpy.admin.commands.cluster import ClusterStatus, Verdict
+from ctdbpy.admin.commands.states import NodeState
+from ctdbpy.admin.qualify import saved_reports
+from ctdbpy.admin.qualify.drift import last_pass, with_qualification
+from ctdbpy.admin.qualify.report import Machine, Outcome, Report, Result
+from ctdbpy.admin.qualify.versions import mount_facts, versions
+from ctdbpy.api.qualification import LastRun
 
 STATUS = ClusterStatus(
     Verdict("OK", "OK: 2 nodes serve"),
@@ -43,7 +43,7 @@ def report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Report:
 
 
 def keep(report: Report) -> None:
-    saved.keep(json.dumps(report.as_data()), saved.file_name(report))
+    saved_reports.keep(json.dumps(report.as_data()), saved_reports.file_name(report))
 
 
 def test_without_a_run_status_says_nothing_about_it(report: Report) -> None:

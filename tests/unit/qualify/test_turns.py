@@ -6,8 +6,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.qualify.checks.turns import meet
-from ctdbpy.qualify.crew import Clock
+from ctdbpy.admin.qualify.checks.lock_overlap import meet
+from ctdbpy.admin.qualify.pool import Clock
 
 EXACT = Clock(0.0, 0.0)
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.services import addresses
-from ctdbpy.services.event import Event
+from ctdbpy.services.runtime import addresses
+from ctdbpy.services.runtime.event import Event
 
 FIB_TRIE = """\
 Local:

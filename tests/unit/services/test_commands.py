@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import commands
+from ctdbpy.services.runtime import commands
 
 
 def test_a_command_gets_its_input_and_its_environment() -> None:

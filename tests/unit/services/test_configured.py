@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import addresses, configured
-from ctdbpy.services.event import Event
+from ctdbpy.services.runtime import addresses, configured
+from ctdbpy.services.runtime.event import Event
 
 _CLUSTER = """\
 nodes:

@@ -93,8 +93,8 @@ def test_a_file_of_another_kind_counts_as_corrupt(stand: Stand) -> None:
 def test_a_persistent_database_that_crashes_libtdb_is_moved_before_the_daemon_opens_it(
     stand: Stand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from ctdbpy.services import database
-    from ctdbpy.services.event import Event
+    from ctdbpy.services.runtime.event import Event
+    from ctdbpy.services.system import database
     from ctdbpy.store.kept_copies import kept_copies
 
     path = stand.directory / "persistent" / "one.tdb.0"
@@ -126,8 +126,8 @@ def test_corrupt_volatile_databases_are_moved_away_and_the_oldest_deleted(stand:
 def test_a_locked_persistent_database_is_left_to_the_daemon(
     stand: Stand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from ctdbpy.services import database
-    from ctdbpy.services.event import Event
+    from ctdbpy.services.runtime.event import Event
+    from ctdbpy.services.system import database
 
     path = stand.directory / "persistent" / "one.tdb.0"
     make(path)

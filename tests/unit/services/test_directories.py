@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services import directories
+from ctdbpy.services.runtime import directories
 
 
 def check(state: Path, *paths: Path | str, timeout_s: float = 30) -> None:

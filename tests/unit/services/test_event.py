@@ -12,7 +12,7 @@ import pytest
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.scripts import TROUBLE
 from ctdbpy.services.__main__ import main
-from ctdbpy.services.event import SERVICES, Event
+from ctdbpy.services.runtime.event import SERVICES, Event
 
 
 def event(**options: str) -> Event:

@@ -10,11 +10,12 @@ from typing import cast
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import nfs_clients, state
-from ctdbpy.services.event import Event
-from ctdbpy.services.ganesha_configuration import GaneshaConfiguration, names_from
-from ctdbpy.services.nfs_records import FORGET_S, Member, Records
-from ctdbpy.services.shares import Share
+from ctdbpy.services.nfs.ganesha_configuration import GaneshaConfiguration, names_from
+from ctdbpy.services.nfs.locking import statd_callout
+from ctdbpy.services.nfs.shared_state import FORGET_S, Member, Records
+from ctdbpy.services.runtime import state
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.storage.shares import Share
 
 NEW = "::ffff:192.0.2.9-(20:Linux NFSv4.2 clerk)"
 #: A name with a slash, which cannot be the name of a directory.
@@ -137,10 +138,10 @@ class Known:
 
 def test_clients_of_a_node_that_stays_away_are_forgotten(tmp_path: Path) -> None:
     event, known = Event("monitor", (), tmp_path, tmp_path, {}), Known()
-    nfs_clients.forget_nodes(event, cast(Records, known))
+    statd_callout.forget_nodes(event, cast(Records, known))
     assert known.clients == {0: {NEW}, 1: {OLD}}, "they may claim their locks elsewhere"
     state.write(tmp_path / "60.nfs" / "nodes-away", {"1": time.time() - FORGET_S - 1})
-    nfs_clients.forget_nodes(event, cast(Records, known))
+    statd_callout.forget_nodes(event, cast(Records, known))
     assert known.clients == {0: {NEW}, 1: set()}
 
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.service_lists import Member, read_members
+from ctdbpy.config.services.lists import Member, read_members
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.groups import choose_gateway, usable
-from ctdbpy.services.tool import NodeStatus
+from ctdbpy.services.network.groups import choose_gateway, usable
+from ctdbpy.services.runtime.ctdb_tool import NodeStatus
 
 MEMBERS = [Member("10.0.0.1", True), Member("10.0.0.2", True), Member("10.0.0.3", False)]
 

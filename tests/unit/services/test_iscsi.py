@@ -24,13 +24,13 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.iscsi_targets import parse
+from ctdbpy.config.services.iscsi_targets import parse
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.children import Children
+from ctdbpy.host.process.children import Children
 from ctdbpy.lab import waiting
-from ctdbpy.services import checks
-from ctdbpy.services.iscsi import events, health, launch, orders, stgt
-from ctdbpy.services.iscsi.posts import Post
+from ctdbpy.services.iscsi import events, health, launch, stgt, supervisor_client
+from ctdbpy.services.iscsi.portal import Post
+from ctdbpy.services.runtime import checks
 from ctdbpy.wire import packets
 from tests.unit.services.stand import Ended, Stand
 
@@ -114,18 +114,18 @@ class Iscsi:
     @property
     def tgtd(self) -> int:
         """The process that has the address, 0 if there is none."""
-        return orders.holder(self.state / f"{ADDRESS}.note")
+        return supervisor_client.holder(self.state / f"{ADDRESS}.note")
 
     @property
     def keeper(self) -> int:
-        return orders.holder(self.state / "keeper")
+        return supervisor_client.holder(self.state / "keeper")
 
     def phase(self) -> str:
-        return str(orders.ask(self.state, "status")[ADDRESS]["phase"])
+        return str(supervisor_client.ask(self.state, "status")[ADDRESS]["phase"])
 
     def fails_again(self) -> bool:
         """Whether tgtd has failed more than once. The second attempt follows at once."""
-        return int(orders.ask(self.state, "status")[ADDRESS]["failures"]) > 1
+        return int(supervisor_client.ask(self.state, "status")[ADDRESS]["failures"]) > 1
 
     def start(self) -> None:
         assert self.run("startup") == Ended(0, "")
@@ -168,7 +168,7 @@ def test_without_targets_there_is_nothing_to_do(iscsi: Iscsi, event: tuple[str, 
 
 def test_a_tgtd_locks_its_disk_and_opens_its_portal_last(iscsi: Iscsi) -> None:
     iscsi.start()
-    assert orders.holder(iscsi.disk) == iscsi.tgtd != 0
+    assert supervisor_client.holder(iscsi.disk) == iscsi.tgtd != 0
     told = iscsi.stand.calls("tgtadm")
     assert told[-1].endswith(f"--mode portal --param portal={ADDRESS}:3260")
     assert [line.split()[6] for line in told[1:]] == [
@@ -194,7 +194,7 @@ def test_a_released_address_has_no_tgtd_until_it_is_taken_again(iscsi: Iscsi) ->
     iscsi.start()
     assert iscsi.run("releaseip", "lo", ADDRESS, "8") == Ended(0, "")
     assert iscsi.tgtd == 0
-    assert orders.holder(iscsi.disk) == 0
+    assert supervisor_client.holder(iscsi.disk) == 0
     assert iscsi.run("monitor") == Ended(
         1, f"cannot serve '{ADDRESS}': it is on this node, but was released; run 'ctdb ipreallocate'\n"
     )
@@ -213,7 +213,7 @@ def test_a_release_works_without_a_paused_keeper(iscsi: Iscsi) -> None:
     done = iscsi.run("releaseip", "lo", ADDRESS, "8")
     assert done.status == 0
     assert done.said.startswith("cannot ask the keeper of iSCSI: no answer to 'release 127.0.0.1' within")
-    assert (iscsi.keeper, iscsi.tgtd, orders.holder(iscsi.disk)) == (0, 0, 0)
+    assert (iscsi.keeper, iscsi.tgtd, supervisor_client.holder(iscsi.disk)) == (0, 0, 0)
 
 
 def test_monitor_ends_a_paused_keeper_and_its_tgtds(iscsi: Iscsi) -> None:
@@ -415,10 +415,12 @@ def test_an_added_disk_is_locked_for_as_long_as_the_running_tgtd_lives(iscsi: Is
     assert iscsi.run("ipreallocated") == Ended(0, "")
     wait_added(iscsi)
     assert iscsi.tgtd == tgtd
-    locker = orders.holder(second)
+    locker = supervisor_client.holder(second)
     assert locker not in (0, tgtd, iscsi.keeper)
     os.kill(locker, signal.SIGKILL)
-    wait_until("a new tgtd has both disks", lambda: orders.holder(second) == iscsi.tgtd not in (0, tgtd))
+    wait_until(
+        "a new tgtd has both disks", lambda: supervisor_client.holder(second) == iscsi.tgtd not in (0, tgtd)
+    )
 
 
 def test_a_locker_outlives_the_keeper_and_ends_with_its_tgtd(iscsi: Iscsi) -> None:
@@ -428,20 +430,20 @@ def test_a_locker_outlives_the_keeper_and_ends_with_its_tgtd(iscsi: Iscsi) -> No
     second = add_a_disk(iscsi)
     iscsi.run("ipreallocated")
     wait_added(iscsi)
-    locker = orders.holder(second)
-    orders.kill(iscsi.state / "keeper", "the keeper")
+    locker = supervisor_client.holder(second)
+    supervisor_client.kill(iscsi.state / "keeper", "the keeper")
     # The kernel has sent the signal by now, so a locker that it ended could not be stopped any more.
     os.kill(locker, signal.SIGSTOP)
     wait_until("the locker is stopped", lambda: ") T " in Path(f"/proc/{locker}/stat").read_text())
     os.kill(locker, signal.SIGCONT)
-    assert orders.holder(second) == locker != 0
+    assert supervisor_client.holder(second) == locker != 0
     events._end_everything(iscsi.state)
-    wait_until("the disk is free", lambda: orders.holder(second) == 0)
+    wait_until("the disk is free", lambda: supervisor_client.holder(second) == 0)
 
 
 def test_a_disk_that_cannot_be_added_yet_does_not_disturb_the_others(iscsi: Iscsi) -> None:
     def is_reported(text: str) -> bool:
-        return text in orders.ask(iscsi.state, "status")[ADDRESS]["reason"]
+        return text in supervisor_client.ask(iscsi.state, "status")[ADDRESS]["reason"]
 
     iscsi.start()
     tgtd, second = iscsi.tgtd, add_a_disk(iscsi, size=100)

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import addresses, managers
-from ctdbpy.services.event import Event
-from ctdbpy.services.managers import Daemon
+from ctdbpy.services.runtime import addresses, service_control
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.service_control import Daemon
 
 _serial = itertools.count()
 
@@ -41,9 +41,9 @@ while signal.sigwait(heard) == signal.SIGHUP:
 _RESTART = """
 import sys
 from pathlib import Path
-from ctdbpy.services import managers
-from ctdbpy.services.event import Event
-from ctdbpy.services.managers import Daemon
+from ctdbpy.services.runtime import service_control
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.service_control import Daemon
 home, process, command = sys.argv[1:]
 event = Event("startup", (), Path("/etc/ctdb"), Path(home), {"CTDB_SERVICE_MANAGER": "commands"})
 managers.restart(event, Daemon(("stub",), ("sh", "-c", command), process))
@@ -71,7 +71,7 @@ class Stub:
 def stub(tmp_path: Path) -> Iterator[Stub]:
     stub = Stub(tmp_path)
     yield stub
-    for pid in managers.processes(stub.daemon):
+    for pid in service_control.processes(stub.daemon):
         os.kill(pid, signal.SIGKILL)
 
 
@@ -87,24 +87,24 @@ def event(**options: str) -> Event:
 
 
 def test_a_daemon_is_started_and_stopped(stub: Stub) -> None:
-    assert not managers.is_running(event(), stub.daemon)
-    managers.start(event(), stub.daemon)
-    assert managers.is_running(event(), stub.daemon)
-    managers.stop(event(), stub.daemon)
-    assert not managers.is_running(event(), stub.daemon)
+    assert not service_control.is_running(event(), stub.daemon)
+    service_control.start(event(), stub.daemon)
+    assert service_control.is_running(event(), stub.daemon)
+    service_control.stop(event(), stub.daemon)
+    assert not service_control.is_running(event(), stub.daemon)
 
 
 def test_stopping_a_daemon_that_does_not_run_is_harmless(stub: Stub) -> None:
-    managers.stop(event(), stub.daemon)
+    service_control.stop(event(), stub.daemon)
 
 
 def test_a_paused_daemon_is_killed(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(managers, "_END_LIMIT_S", 0.1)
-    managers.start(event(), stub.daemon)
-    [pid] = managers.processes(stub.daemon)
+    monkeypatch.setattr(service_control, "_END_LIMIT_S", 0.1)
+    service_control.start(event(), stub.daemon)
+    [pid] = service_control.processes(stub.daemon)
     os.kill(pid, signal.SIGSTOP)
-    managers.restart(event(), stub.daemon)
-    assert managers.processes(stub.daemon) != [pid]
+    service_control.restart(event(), stub.daemon)
+    assert service_control.processes(stub.daemon) != [pid]
 
 
 def test_a_process_that_ends_just_as_it_is_stopped_is_not_waited_for(
@@ -121,30 +121,30 @@ def test_a_process_that_ends_just_as_it_is_stopped_is_not_waited_for(
 
     monkeypatch.setattr(os, "pidfd_open", open_too_late)
     # With any time limit, the remaining process would be reported as a survivor.
-    assert managers._end([child.pid], signal.SIGKILL, 0.1) == []
+    assert service_control._end([child.pid], signal.SIGKILL, 0.1) == []
 
 
 def test_a_server_has_started_once_it_listens(stub: Stub) -> None:
     (stub.home / "listens").touch()
-    managers.start(event(), replace(stub.daemon, listens=True))
-    assert [addresses.is_listener(pid) for pid in managers.processes(stub.daemon)] == [True]
+    service_control.start(event(), replace(stub.daemon, listens=True))
+    assert [addresses.is_listener(pid) for pid in service_control.processes(stub.daemon)] == [True]
 
 
 def test_a_server_that_does_not_listen_is_reported(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(managers, "_LISTEN_LIMIT_S", 0.2)
+    monkeypatch.setattr(service_control, "_LISTEN_LIMIT_S", 0.2)
     with pytest.raises(ServiceError, match=r"process \d+ listens on no TCP port after 0\.2 s"):
-        managers.start(event(), replace(stub.daemon, listens=True))
+        service_control.start(event(), replace(stub.daemon, listens=True))
 
 
 def test_a_server_that_ends_at_once_is_reported(stub: Stub) -> None:
     with pytest.raises(ServiceError, match=f"^cannot start '{stub.daemon.process}': it ended at once"):
-        managers.start(event(), replace(stub.daemon, command=("true",), listens=True))
+        service_control.start(event(), replace(stub.daemon, command=("true",), listens=True))
 
 
 def test_a_start_does_not_interfere_with_an_earlier_one_that_hangs(
     stub: Stub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(managers, "_TURN_LIMIT_S", 0.1)
+    monkeypatch.setattr(service_control, "_TURN_LIMIT_S", 0.1)
     at_home = replace(event(), state=stub.home)
     waits = f"echo hangs >{stub.home}/said; exec sleep 60"
     argv = [sys.executable, "-c", _RESTART, str(stub.home), stub.daemon.process, waits]
@@ -152,56 +152,56 @@ def test_a_start_does_not_interfere_with_an_earlier_one_that_hangs(
     try:
         assert stub.said() == "hangs\n"
         with pytest.raises(ServiceError, match="an earlier event that hangs is about to start it"):
-            managers.restart(at_home, stub.daemon)
-        assert not managers.is_running(at_home, stub.daemon)
+            service_control.restart(at_home, stub.daemon)
+        assert not service_control.is_running(at_home, stub.daemon)
     finally:
         os.killpg(older.pid, signal.SIGKILL)
         older.wait()
-    managers.restart(at_home, stub.daemon)
-    assert managers.is_running(at_home, stub.daemon)
+    service_control.restart(at_home, stub.daemon)
+    assert service_control.is_running(at_home, stub.daemon)
 
 
 def test_a_started_daemon_does_not_delay_its_next_start(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(managers, "_TURN_LIMIT_S", 0.1)
+    monkeypatch.setattr(service_control, "_TURN_LIMIT_S", 0.1)
     at_home = replace(event(), state=stub.home)
-    managers.start(at_home, stub.daemon)
-    [pid] = managers.processes(stub.daemon)
-    managers.restart(at_home, stub.daemon)
-    assert managers.processes(stub.daemon) != [pid]
+    service_control.start(at_home, stub.daemon)
+    [pid] = service_control.processes(stub.daemon)
+    service_control.restart(at_home, stub.daemon)
+    assert service_control.processes(stub.daemon) != [pid]
 
 
 def test_a_reload_reaches_the_main_process(stub: Stub) -> None:
-    managers.start(event(), stub.daemon)
-    managers.reload(event(), stub.daemon)
+    service_control.start(event(), stub.daemon)
+    service_control.reload(event(), stub.daemon)
     assert stub.said() == "reload\n"
     (stub.home / "pid").write_text("1\n")
-    managers.reload(event(), stub.daemon)
+    service_control.reload(event(), stub.daemon)
     assert stub.said() == "reload\n"
 
 
 def test_reloading_a_daemon_that_does_not_run_is_an_error(stub: Stub) -> None:
     with pytest.raises(ServiceError, match=f"^cannot reload '{stub.daemon.process}': it does not run$"):
-        managers.reload(event(), stub.daemon)
+        service_control.reload(event(), stub.daemon)
 
 
 def test_processes_of_another_container_are_not_ours(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
-    managers.start(event(), stub.daemon)
+    service_control.start(event(), stub.daemon)
     readlink = os.readlink
     with monkeypatch.context() as patch:
         patch.setattr(
             os, "readlink", lambda path: "another" if path == "/proc/self/ns/pid" else readlink(path)
         )
-        assert managers.processes(stub.daemon) == []
-    assert len(managers.processes(stub.daemon)) == 1
+        assert service_control.processes(stub.daemon) == []
+    assert len(service_control.processes(stub.daemon)) == 1
 
 
 def test_a_dead_process_does_not_run(stub: Stub) -> None:
     with subprocess.Popen([str(stub.home / stub.daemon.process)]) as process:
         assert stub.said() == "ready\n"
-        assert managers.processes(stub.daemon) == [process.pid]
+        assert service_control.processes(stub.daemon) == [process.pid]
         process.kill()
         os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
-        assert managers.processes(stub.daemon) == []
+        assert service_control.processes(stub.daemon) == []
 
 
 def test_systemd_gets_the_name_of_the_installed_unit(
@@ -213,14 +213,14 @@ def test_systemd_gets_the_name_of_the_installed_unit(
     systemctl.write_text(f'#!/bin/sh\necho "$*" >>{tmp_path}/asked\n[ "$1" != reload ] || exit 4\n')
     systemctl.chmod(0o755)
     monkeypatch.setenv("PATH", str(tools), prepend=":")
-    monkeypatch.setattr(managers, "_UNIT_DIRECTORIES", (str(tmp_path / "none"), str(tmp_path)))
+    monkeypatch.setattr(service_control, "_UNIT_DIRECTORIES", (str(tmp_path / "none"), str(tmp_path)))
     systemd = event(CTDB_SERVICE_MANAGER="systemd")
-    managers.start(systemd, stub.daemon)
+    service_control.start(systemd, stub.daemon)
     (tmp_path / "stubd.service").touch()
-    managers.restart(systemd, stub.daemon)
-    assert managers.is_running(systemd, stub.daemon)
+    service_control.restart(systemd, stub.daemon)
+    assert service_control.is_running(systemd, stub.daemon)
     with pytest.raises(ServiceError, match=r"^cannot run 'systemctl reload stubd': exit status 4$"):
-        managers.reload(systemd, stub.daemon)
+        service_control.reload(systemd, stub.daemon)
     asked = (tmp_path / "asked").read_text().splitlines()
     assert asked == ["start stub", "stop stubd", "start stubd", "is-active --quiet stubd", "reload stubd"]
 
@@ -233,8 +233,8 @@ def test_a_unit_that_does_not_stop_is_killed(
     systemctl.write_text(f'#!/bin/sh\necho "$*" >>{asked}\ngrep -q kill {asked} || exec tail -f /dev/null\n')
     systemctl.chmod(0o755)
     monkeypatch.setenv("PATH", str(systemctl.parent), prepend=":")
-    monkeypatch.setattr(managers, "_END_LIMIT_S", 3.0)
-    managers.restart(event(CTDB_SERVICE_MANAGER="systemd"), stub.daemon)
+    monkeypatch.setattr(service_control, "_END_LIMIT_S", 3.0)
+    service_control.restart(event(CTDB_SERVICE_MANAGER="systemd"), stub.daemon)
     assert asked.read_text().splitlines() == [
         "stop stub",
         "kill --signal=KILL stub",
@@ -247,4 +247,4 @@ def test_an_unknown_manager_is_reported_in_one_line(stub: Stub) -> None:
     with pytest.raises(
         ServiceError, match=r"cannot use CTDB_SERVICE_MANAGER='upstart' .*'systemd' or 'commands'"
     ):
-        managers.start(event(CTDB_SERVICE_MANAGER="upstart"), replace(stub.daemon))
+        service_control.start(event(CTDB_SERVICE_MANAGER="upstart"), replace(stub.daemon))

@@ -9,15 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config import mounts
-from ctdbpy.config.nfs_checks import Check
+from ctdbpy.config.schema import mounts
+from ctdbpy.config.services.nfs_checks import Check
 from ctdbpy.errors import ServiceError
-from ctdbpy.net import oncrpc
-from ctdbpy.net.oncrpc import Service
-from ctdbpy.services import connections, nfs_checks
-from ctdbpy.services.event import Event
-from ctdbpy.services.nfs_server import Ganesha, Kernel, Offer
-from ctdbpy.services.shares import Share
+from ctdbpy.net.rpc import oncrpc
+from ctdbpy.net.rpc.oncrpc import Service
+from ctdbpy.services.nfs import rpc_checks
+from ctdbpy.services.nfs.servers import Ganesha, Kernel, Offer
+from ctdbpy.services.runtime import connections
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.storage.shares import Share
 from tests.unit.services.stand import Ended, Stand
 
 ADDRESS = "192.0.2.1"
@@ -487,18 +488,18 @@ def test_a_busy_server_does_not_count_as_dead(nfs: Nfs) -> None:
         service = Service("nfs", oncrpc.NFS, 3, listener.getsockname()[1])
         event = Event("monitor", (), nfs.base, nfs.state, {})
         with pytest.MonkeyPatch.context() as patch:
-            patch.setitem(nfs_checks._PROGRAMS, "nfs", service)
-            patch.setattr(nfs_checks, "_RPC_LIMIT_S", 0.1)
+            patch.setitem(rpc_checks._PROGRAMS, "nfs", service)
+            patch.setattr(rpc_checks, "_RPC_LIMIT_S", 0.1)
             count.write_text("1")
             with pytest.raises(ServiceError, match=r"no answer within 0\.1 s \(1 failure\)"):
-                nfs_checks.run(event, [wanted], lambda _name: None, nfs.directory)
+                rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
             count.write_text("2")
-            nfs_checks.run(event, [wanted], lambda _name: None, nfs.directory)
+            rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
             assert event.warnings[-1].endswith(
                 "no answer within 0.1 s; it counts as busy, because its statistics have changed"
             )
             with pytest.raises(ServiceError, match=r"\(1 failure\)"):
-                nfs_checks.run(event, [wanted], lambda _name: None, nfs.directory)
+                rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
 
 
 @pytest.mark.parametrize(("is_remote", "silent_calls"), [(False, 1), (True, 5)])
@@ -513,7 +514,7 @@ def test_a_server_that_waits_for_its_storage_is_not_restarted(
             raise oncrpc.SilenceError("no answer")
 
     monkeypatch.setattr(oncrpc, "null", null)
-    nfs_checks.run(
+    rpc_checks.run(
         Event("monitor", (), nfs.base, nfs.state, {}),
         [Check("nlockmgr", restart_every=1)],
         restarted.append,
@@ -541,9 +542,9 @@ def test_only_the_services_that_ganesha_offers_are_checked(
     monkeypatch.setattr(oncrpc, "null", null)
     nfs.configure(f"NFS_CORE_PARAM {{ {parameters} }}")
     event = Event("monitor", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)})
-    wanted = [Check(check.service, unhealthy_after=0, restart_every=1) for check in nfs_checks.DEFAULTS]
+    wanted = [Check(check.service, unhealthy_after=0, restart_every=1) for check in rpc_checks.DEFAULTS]
     restarted: list[str] = []
-    nfs_checks.run(event, wanted, restarted.append, nfs.directory, offer=Ganesha(event).offer())
+    rpc_checks.run(event, wanted, restarted.append, nfs.directory, offer=Ganesha(event).offer())
     assert restarted == failed
 
 
@@ -563,7 +564,7 @@ def test_commands_of_a_check_file_know_the_functions_of_event_scripts(nfs: Nfs) 
     wanted = Check("mine", restart_every=1, commands=tuple((f"service_{k}_cmd", v) for k, v in own.items()))
     event = Event("monitor", (), nfs.base, nfs.state, {})
     with pytest.raises(ServiceError, match=r": gone \(1 failure"):
-        nfs_checks.run(event, [wanted], lambda _name: None, nfs.directory)
+        rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
     assert event.warnings[1].endswith(" function")
 
 
@@ -571,7 +572,7 @@ def test_a_check_file_from_any_editor_has_the_same_meaning(nfs: Nfs) -> None:
     text = '\ufeff# nfs\r\nversion = "3 4"\r\n\r\nunhealthy_after = 2\r\n'
     file = nfs.checks / "20.nfs.check"
     file.write_bytes(text.encode())
-    assert nfs_checks.read(file) == Check("nfs", versions=(3, 4), unhealthy_after=2)
+    assert rpc_checks.read(file) == Check("nfs", versions=(3, 4), unhealthy_after=2)
 
 
 def test_an_administrators_own_callout_is_reported_as_ignored(nfs: Nfs) -> None:

@@ -6,13 +6,13 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.errors import ClientError
-from ctdbpy.services import nfs_records
-from ctdbpy.services.nfs_records import Holder, Records
+from ctdbpy.services.nfs import shared_state
+from ctdbpy.services.nfs.shared_state import Holder, Records
 
 
 def test_clients_without_end_do_not_fill_every_nodes_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     recorded = [Holder("192.0.2.1", "", 1), Holder("192.0.2.2", "", 1)]
-    monkeypatch.setattr(nfs_records, "HOLDERS_MAX", 2)
+    monkeypatch.setattr(shared_state, "HOLDERS_MAX", 2)
     monkeypatch.setattr(Records, "holders", lambda _self: recorded)
     monkeypatch.setattr(
         Records,

@@ -12,11 +12,11 @@ from typing import Any, cast
 
 import pytest
 
-from ctdbpy.services import nfs_clients
-from ctdbpy.services.event import Event
-from ctdbpy.services.nfs_records import Records
-from ctdbpy.services.nfs_server import Ganesha
-from ctdbpy.services.nfs_watch import Watcher
+from ctdbpy.services.nfs.locking import statd_callout
+from ctdbpy.services.nfs.locking.client_watch import Watcher
+from ctdbpy.services.nfs.servers import Ganesha
+from ctdbpy.services.nfs.shared_state import Records
+from ctdbpy.services.runtime.event import Event
 
 LIMIT_S = 5
 CLIENT = "::ffff:192.0.2.9-(20:Linux NFSv4.2 clerk)"
@@ -57,7 +57,7 @@ class Stage:
         server = Ganesha(event)
         patch.setattr(server, "statd_directory", lambda: self.statd.parent)
         self.cluster = Cluster()
-        patch.setattr(nfs_clients, "note_watched", self._note)
+        patch.setattr(statd_callout, "note_watched", self._note)
         self.acknowledged = directory / "nfs-clients"
         watcher = Watcher(event, server, cast(Records, self.cluster))
         self.thread = threading.Thread(target=lambda: all(iter(watcher.work, False)), daemon=True)

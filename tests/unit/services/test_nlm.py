@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import nlm_forwarding, nsm
-from ctdbpy.services.nfs_records import Member
-from ctdbpy.services.nlm import fit
-from ctdbpy.services.nlm_forwarding import Forwarding
+from ctdbpy.services.nfs.locking import nlm_forwarding, nsm
+from ctdbpy.services.nfs.locking.nlm import fit
+from ctdbpy.services.nfs.locking.nlm_forwarding import Forwarding
+from ctdbpy.services.nfs.shared_state import Member
 from tests.unit.services.stand import ROOT, Ended, Stand
 
 NODES = {0: "198.51.100.1", 1: "198.51.100.2", 2: "198.51.100.3"}
@@ -270,7 +270,7 @@ def test_a_connection_that_was_tracked_from_its_answer_is_forgotten_too():
     track = "conntrack -I -p tcp -s 192.0.2.1 -d 192.0.2.2 -t 99 --state ESTABLISHED"
     script = f"""
         {track} --sport 874 --dport 599; {track} --sport 599 --dport 875; {track} --sport 876 --dport 2049
-        {sys.executable} -c 'from ctdbpy.services.nlm_forwarding import *; forget_connections([599])'
+        {sys.executable} -c 'from ctdbpy.services.nfs.locking.nlm_forwarding import *; forget_connections([599])'
         conntrack -L
     """
     left = subprocess.check_output(["unshare", "--net", "sh", "-ec", script], text=True, timeout=60)

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.mounts import mount_of
+from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.lab import wait_until
-from ctdbpy.services.samba_configuration import SambaConfiguration
-from ctdbpy.services.shares import Share
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.storage.shares import Share
 from tests.unit.services.stage import Stage
 
 SMB2 = b"\0\0\0\x40\xfeSMB" + bytes(60)

@@ -11,9 +11,10 @@ from unittest.mock import Mock, patch
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import shares, state
-from ctdbpy.services.event import Event
-from ctdbpy.services.shares import Share, Sharing
+from ctdbpy.services.runtime import state
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.storage import shares
+from ctdbpy.services.storage.shares import Share, Sharing
 
 
 def event(home: Path, name: str = "monitor", **options: str) -> Event:

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.net import oncrpc
-from ctdbpy.net.oncrpc import Service, opaque, uint
-from ctdbpy.services.event import Event
-from ctdbpy.services.nfs_server import NLM_SM_NOTIFY
-from ctdbpy.services.status_relay import StatusRelay
+from ctdbpy.net.rpc import oncrpc
+from ctdbpy.net.rpc.oncrpc import Service, opaque, uint
+from ctdbpy.services.nfs.locking.status_relay import StatusRelay
+from ctdbpy.services.nfs.servers import NLM_SM_NOTIFY
+from ctdbpy.services.runtime.event import Event
 
 LIMIT_S = 10.0
 RESTARTED = opaque(b"192.0.2.9") + uint(3) + b"\0" * 16

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services import managers, state, supervisor
-from ctdbpy.services.event import Event
-from ctdbpy.services.supervisor import Supervised
+from ctdbpy.services.runtime import service_control, state, supervisor
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.supervisor import Supervised
 from tests.unit.services.test_managers import Stub
 
 
@@ -25,16 +25,16 @@ class Service:
         self.options = {"CTDB_SERVICE_MANAGER": "commands", "CTDB_SOCKET": str(home / "socket")}
         self.event = Event("monitor", (), home, home / "state", self.options)
         self.daemon = Stub(home).daemon
-        self.note = managers.supervision_file(self.event, self.daemon)
+        self.note = service_control.supervision_file(self.event, self.daemon)
 
     def start(self) -> None:
-        managers.start(self.event, self.daemon)
+        service_control.start(self.event, self.daemon)
 
     def pid(self) -> int | None:
-        return managers.reported_pid(self.event, self.daemon)
+        return service_control.reported_pid(self.event, self.daemon)
 
     def crash(self) -> None:
-        assert not managers._end([self.pid()], signal.SIGKILL, 60)
+        assert not service_control._end([self.pid()], signal.SIGKILL, 60)
 
     def monitor(self, check=lambda: None) -> None:
         supervisor.monitor(self.event, Supervised("50.stub", self.daemon, self.start), check)
@@ -48,7 +48,7 @@ def service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Service
     service.start()
     service.monitor()
     yield service
-    managers.stop(service.event, service.daemon)
+    service_control.stop(service.event, service.daemon)
     assert not service.event.troubles
 
 
@@ -66,7 +66,7 @@ def test_a_check_that_meets_the_crash_is_repeated(service: Service) -> None:
 
 
 def test_our_own_stop_is_no_crash_even_if_the_pid_file_stays(service: Service) -> None:
-    managers.stop(service.event, service.daemon)
+    service_control.stop(service.event, service.daemon)
     service.monitor()
     assert (service.pid(), service.daemon.pid_file.exists()) == (None, True)
 
@@ -78,7 +78,7 @@ def test_a_surviving_child_is_neither_ended_nor_taken_for_the_service(service: S
     service.daemon.pid_file.write_text(str(main))
     service.crash()
     service.monitor()
-    assert sorted(managers.processes(service.daemon)) == sorted([child, service.pid()])
+    assert sorted(service_control.processes(service.daemon)) == sorted([child, service.pid()])
 
 
 def test_another_process_with_the_same_pid_is_not_taken_for_the_service(service: Service) -> None:
@@ -94,7 +94,7 @@ def test_a_restart_that_meets_the_shutdown_is_undone(service: Service, monkeypat
     service.crash()
     with pytest.raises(ServiceError):
         service.monitor()
-    assert not managers.processes(service.daemon)
+    assert not service_control.processes(service.daemon)
 
 
 def test_restarts_expire_but_a_crash_loop_does_not_resume(service: Service, monkeypatch) -> None:
@@ -130,4 +130,4 @@ def test_a_unit_that_fails_while_it_is_stopped_has_not_crashed(
     (tmp_path / "systemctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     event = Event("monitor", (), tmp_path, tmp_path, {"CTDB_SERVICE_MANAGER": "systemd"})
-    assert managers.has_crashed(event, managers.Daemon(("stub",), (), "stub")) is has_crashed
+    assert service_control.has_crashed(event, service_control.Daemon(("stub",), (), "stub")) is has_crashed

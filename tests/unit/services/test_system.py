@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from ctdbpy.services import checks
+from ctdbpy.services.runtime import checks
 from tests.unit.services.stand import Stand
 
 FILE_SYSTEMS = "CTDB_MONITOR_FILESYSTEM_USAGE"

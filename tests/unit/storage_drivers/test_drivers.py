@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.daemon.helpers.storage_drivers.cephfs import hosts_in, serving_mds
+from ctdbpy.daemon.helpers.storage_drivers.glusterfs import danger_in
 from ctdbpy.errors import HostError
-from ctdbpy.storage_drivers.cephfs import hosts_in, serving_mds
-from ctdbpy.storage_drivers.glusterfs import danger_in
 
 
 @pytest.mark.parametrize(

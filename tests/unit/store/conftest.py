@@ -12,8 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.store import jobs, lockwaits
-from ctdbpy.store.lockwaits import Op, WaitAnswer, WaitRequest
 from ctdbpy.store.tdb import (
     CLEAR_IF_FIRST,
     DISALLOW_NESTING,
@@ -22,6 +20,8 @@ from ctdbpy.store.tdb import (
     NOSYNC,
     Tdb,
 )
+from ctdbpy.store.workers import jobs, waiter_ipc
+from ctdbpy.store.workers.waiter_ipc import Op, WaitAnswer, WaitRequest
 
 #: Far longer than any step here takes on a loaded machine.
 LIMIT_S = 30.0
@@ -63,14 +63,14 @@ class WaiterProcess(Process):
     """A waiter: the process that waits for locks in place of the daemon."""
 
     def __init__(self, tdb: Tdb) -> None:
-        super().__init__("ctdbpy.store.waiter")
+        super().__init__("ctdbpy.store.workers.waiter")
         self.path, self.flags = tdb.path, tdb.open_flags
 
     def send(self, op: Op, key: bytes = b"", number: int = 0) -> None:
         self.socket.sendall(WaitRequest(number, op, self.flags, self.path, key).pack())
 
     def answer(self) -> WaitAnswer:
-        while (answer := lockwaits.take_answer(self._received)) is None:
+        while (answer := waiter_ipc.take_answer(self._received)) is None:
             self.receive()
         return answer
 
@@ -93,7 +93,7 @@ class WorkerProcess(Process):
     """A bulk worker."""
 
     def __init__(self) -> None:
-        super().__init__("ctdbpy.store.worker")
+        super().__init__("ctdbpy.store.workers.worker")
         self._jobs = 0
 
     def send(self, database: jobs.Database, task: jobs.Task) -> int:

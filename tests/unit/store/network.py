@@ -11,8 +11,8 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from ctdbpy.store import engine as upcalls
-from ctdbpy.store.engine import Engine
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.engine.engine import Engine
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import CallFlag, CallId, DbFlag

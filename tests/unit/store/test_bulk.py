@@ -12,11 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ctdbpy.errors import ProtocolError, StoreError
-from ctdbpy.store import bulk, jobs
+from ctdbpy.store import bulk
 from ctdbpy.store.bulk import RecordRefused
-from ctdbpy.store.jobs import Kind, Plain
-from ctdbpy.store.sessions import Session, WrongState, status_of
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.workers import jobs
+from ctdbpy.store.workers.job_runner import Session, WrongState, status_of
+from ctdbpy.store.workers.jobs import Kind, Plain
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader, jenkins_hash
 
 DB_ID = 0x1234

@@ -20,8 +20,8 @@ from ctdbpy.store.databases import (
     persistent_files,
     unusable_files,
 )
-from ctdbpy.store.lockwaits import Op
 from ctdbpy.store.tdb import OpenError, Tdb, robust_mutexes_supported
+from ctdbpy.store.workers.waiter_ipc import Op
 from tests.unit.store.conftest import WaiterProcess
 
 VOLATILE, PERSISTENT, REPLICATED = DatabaseKind.VOLATILE, DatabaseKind.PERSISTENT, DatabaseKind.REPLICATED

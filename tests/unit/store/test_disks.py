@@ -10,7 +10,7 @@ import pytest
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store.databases import DatabaseKind, open_database
-from ctdbpy.store.disks import explained
+from ctdbpy.store.disk_errors import explained
 
 _MIB = 1 << 20
 _ERROR = StoreError("cannot commit: TDB_ERR_NOEXIST")

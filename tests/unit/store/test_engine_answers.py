@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from ctdbpy.store import engine as upcalls
-from ctdbpy.store.engine import Engine
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.engine.engine import Engine
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import CURRENT_NODE, ControlFlag
 from ctdbpy.wire.controls import Control

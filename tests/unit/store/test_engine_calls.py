@@ -7,9 +7,9 @@ import struct
 
 import pytest
 
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.engine.engine import Engine
 from ctdbpy.errors import StoreError
-from ctdbpy.store import engine as upcalls
-from ctdbpy.store.engine import Engine
 from ctdbpy.store.tdb import Tdb, jenkins_hash
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import CallFlag, CallId, DbFlag

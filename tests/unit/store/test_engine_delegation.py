@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
-from ctdbpy.store import engine as upcalls
-from ctdbpy.store.engine import Engine, unpack_revoke
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.engine.engine import Engine, unpack_revoke
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import CallFlag, CallId, DbFlag
 from ctdbpy.wire.packets import ReplyCall, ReplyDmaster, ReqCall

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from ctdbpy.store.engine import Engine
+from ctdbpy.engine.engine import Engine
 from ctdbpy.store.tdb import Tdb, jenkins_hash
 from ctdbpy.wire.constants import CallFlag, CallId, DbFlag
 from ctdbpy.wire.packets import Packet, ReplyDmaster, ReqCall, ReqDmaster

@@ -8,10 +8,10 @@ from collections.abc import Callable
 
 import pytest
 
-from ctdbpy.store import engine as upcalls
-from ctdbpy.store.engine import Engine
-from ctdbpy.store.lockwaits import Op
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.engine.engine import Engine
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.workers.waiter_ipc import Op
 from ctdbpy.wire.constants import CallId
 from ctdbpy.wire.packets import ReplyCall, ReplyDmaster, ReqCall
 from tests.unit.store.conftest import WaiterProcess

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.store import engine as upcalls
-from ctdbpy.store.lockwaits import Op
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.store.workers.waiter_ipc import Op
 from ctdbpy.wire.constants import CURRENT_NODE, RecordFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReplyControl, ReqControl

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.store import engine as upcalls
-from ctdbpy.store.engine import Engine
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.engine.engine import Engine
 from ctdbpy.wire.constants import ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReplyControl, ReqControl

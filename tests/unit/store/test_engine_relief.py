@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.store.engine import Engine
+from ctdbpy.engine.engine import Engine
 from ctdbpy.wire.constants import CallId, DbFlag
 from ctdbpy.wire.packets import ReplyDmaster, ReqCall
 from tests.unit.store.network import DB, GENERATION, Counting, Network, call, decoded, record, single

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.store import jobs
-from ctdbpy.store.jobs import Answer, Database, Kind, Plain, Request
+from ctdbpy.store.workers import jobs
+from ctdbpy.store.workers.jobs import Answer, Database, Kind, Plain, Request
 
 DATABASE = Database("/var/lib/a.tdb.0", 7233, 0xDEADBEEF, is_volatile=True, is_frozen=True)
 TASKS: list[jobs.Task] = [

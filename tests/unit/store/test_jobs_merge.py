@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.store import jobs
-from ctdbpy.store.jobs import Database, Gather, Kind, Merge, Plain, Spread, Task
-from ctdbpy.store.sessions import Session, WrongState
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.workers import jobs
+from ctdbpy.store.workers.job_runner import Session, WrongState
+from ctdbpy.store.workers.jobs import Database, Gather, Kind, Merge, Plain, Spread, Task
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
 
 DB_ID = 7

@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import StoreError
-from ctdbpy.store import bulk, jobs, journal
+from ctdbpy.store import bulk, journal
 from ctdbpy.store.databases import CorruptDatabase, DatabaseKind, open_database
-from ctdbpy.store.sessions import Session
 from ctdbpy.store.tdb import NOSYNC
+from ctdbpy.store.workers import jobs
+from ctdbpy.store.workers.job_runner import Session
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
 
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ProtocolError, StoreError
-from ctdbpy.store import lockwaits
-from ctdbpy.store.lockwaits import Op, WaitAnswer, WaitRequest
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.workers import waiter_ipc
+from ctdbpy.store.workers.waiter_ipc import Op, WaitAnswer, WaitRequest
 from tests.unit.daemon.conftest import is_alive, wait_until
 from tests.unit.store.conftest import LIMIT_S, MUTEX, WaiterProcess
 
@@ -138,7 +138,7 @@ def test_a_blocked_waiter_dies_with_its_daemon(
             "import os, signal, sys\n"
             "sys.path.insert(0, '.')\n"
             "from pathlib import Path\n"
-            "from ctdbpy.store.lockwaits import Op\n"
+            "from ctdbpy.store.workers.waiter_ipc import Op\n"
             "from tests.unit.store.conftest import WaiterProcess\n"
             "from tests.unit.store.test_locks import until_blocked\n"
             "class File:\n"
@@ -197,12 +197,12 @@ def test_requests_may_be_split_anywhere() -> None:
     taken = []
     for byte in stream:
         received.append(byte)
-        while request := lockwaits.take_request(received):
+        while request := waiter_ipc.take_request(received):
             taken.append(request)
     assert taken == requests
     answer = WaitAnswer(5, -1, errno.EIO)
-    assert lockwaits.take_answer(bytearray(answer.pack())) == answer
-    assert lockwaits.take_answer(bytearray(answer.pack()[:-1])) is None
+    assert waiter_ipc.take_answer(bytearray(answer.pack())) == answer
+    assert waiter_ipc.take_answer(bytearray(answer.pack()[:-1])) is None
 
 
 @pytest.mark.parametrize(
@@ -217,4 +217,4 @@ def test_requests_may_be_split_anywhere() -> None:
 )
 def test_a_malformed_request_is_refused(data: bytes) -> None:
     with pytest.raises(ProtocolError, match="cannot decode a lock request"):
-        lockwaits.take_request(bytearray(data))
+        waiter_ipc.take_request(bytearray(data))

@@ -14,8 +14,8 @@ import pytest
 
 from ctdbpy.client.backups import read_backup, read_buffers, write_backup
 from ctdbpy.client.databases import Database, read_all
-from ctdbpy.store import jobs
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.workers import jobs
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
 from tests.unit.store.conftest import LIMIT_S, PERSISTENT, WorkerProcess

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.store.chains import mutex_bytes
-from ctdbpy.store.lockwaits import Op
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.whole_lock import WholeLock
+from ctdbpy.store.workers.waiter_ipc import Op
 from tests.unit.store.conftest import MUTEX
 
 quick = pytest.mark.skipif(platform.machine() != "x86_64", reason="libtdb takes the lock on this processor")

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.store import jobs, sessions
-from ctdbpy.store.jobs import Database, Kind, Plain
-from ctdbpy.store.lockwaits import Op
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.workers import job_runner, jobs
+from ctdbpy.store.workers.jobs import Database, Kind, Plain
+from ctdbpy.store.workers.waiter_ipc import Op
 from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 from ctdbpy.wire.records import EMPTY_COPY, RecBuffer, RecData, RecordHeader
 from tests.unit.store.conftest import LIMIT_S, MUTEX, PERSISTENT, WaiterProcess, WorkerProcess
@@ -222,9 +222,9 @@ def test_a_file_is_not_repacked_if_many_records_would_have_to_wait(
         tdb.delete(b"%d" % number)
     free = tdb.freelist_size()
     for most, repacked in ((99, False), (100, True)):
-        monkeypatch.setattr(sessions, "REPACKED_MAX", most)
+        monkeypatch.setattr(job_runner, "REPACKED_MAX", most)
         with pytest.raises(StopIteration):
-            next(sessions.Session(tdb, database(tdb)).perform(Plain(Kind.REPACK)))
+            next(job_runner.Session(tdb, database(tdb)).perform(Plain(Kind.REPACK)))
         assert (tdb.freelist_size() < free / 4) is repacked
 
 

@@ -8,8 +8,8 @@ from pathlib import PurePosixPath
 
 import pytest
 
+from ctdbpy.admin.remote.clocks import OtherClock
 from ctdbpy.api.changes.ledger import WAITING_MAX, Ledger, Members, Reader
-from ctdbpy.client.remote.clocks import OtherClock
 from ctdbpy.wire.changes import ChangeReport
 
 BOTH = Members({0: "alpha", 1: "beta"})

@@ -15,10 +15,10 @@ from typing import Any
 import aiohttp
 import pytest
 
+from ctdbpy.admin.access.login_links import PAGE_SOCKET, make_link
 from ctdbpy.api.operations import Operations
 from ctdbpy.api.web import live
 from ctdbpy.api.web.server import KEY_HEADER, PageServer, link_check
-from ctdbpy.client.page_links import PAGE_SOCKET, make_link
 from ctdbpy.host.unix_socket import ListeningSocket
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.access.login_links import LINK_LIMIT_S, make_link, use_link
+from ctdbpy.admin.commands.table import Role
 from ctdbpy.api.web.sessions import SESSION_LIMIT_S, SESSIONS_MAX, Grant, Sessions
-from ctdbpy.client.commands.table import Role
-from ctdbpy.client.page_links import LINK_LIMIT_S, make_link, use_link
 from ctdbpy.errors import ClientError
 
 GRANT = Grant("root", Role.OPERATE)

@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.client.cluster_backups import opening
-from ctdbpy.client.cluster_backups.archive import Archive, Draft, unpack
-from ctdbpy.client.cluster_backups.manifest import (
+from ctdbpy.admin.backup import extraction
+from ctdbpy.admin.backup.archive import Archive, Draft, unpack
+from ctdbpy.admin.backup.manifest import (
     BackedDatabase,
     BackedFile,
     BackedNode,
@@ -71,7 +71,7 @@ def refused(data: bytes, tmp_path: Path) -> str:
     file.write_bytes(data)
     inside.mkdir()
     with pytest.raises(ClientError) as caught:
-        opening.verify(file, b"")
+        extraction.verify(file, b"")
     with pytest.raises(ClientError), file.open("rb") as stream:
         unpack(Archive(stream), inside)
     assert {path.name for path in tmp_path.iterdir()} == {"backup", "inside"}

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.client.cluster_backups.belongings import Belonging, belongings
+from ctdbpy.admin.backup.collection import Belonging, belongings
 from ctdbpy.config.paths import Paths
 from ctdbpy.store.tdb import Tdb
 

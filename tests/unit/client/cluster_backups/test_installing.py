@@ -12,11 +12,11 @@ from threading import Thread
 
 import pytest
 
+from ctdbpy.admin.backup.collection import Belonging
+from ctdbpy.admin.backup.creation import DatabasePart, NodePart, write_part
+from ctdbpy.admin.backup.installation import install, scratch_in
+from ctdbpy.admin.backup.manifest import BackedNode
 from ctdbpy.client.backups import write_backup_to
-from ctdbpy.client.cluster_backups.belongings import Belonging
-from ctdbpy.client.cluster_backups.installing import install, scratch_in
-from ctdbpy.client.cluster_backups.making import DatabasePart, NodePart, write_part
-from ctdbpy.client.cluster_backups.manifest import BackedNode
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.store.databases import DatabaseKind, open_database

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.backup.collection import Belonging
+from ctdbpy.admin.backup.creation import DatabasePart, NodePart, forget_old, new_path, write_cluster
+from ctdbpy.admin.backup.extraction import read_manifest, unpack_cluster, verify
+from ctdbpy.admin.backup.manifest import BackedNode
 from ctdbpy.client.backups import write_backup
-from ctdbpy.client.cluster_backups.belongings import Belonging
-from ctdbpy.client.cluster_backups.making import DatabasePart, NodePart, forget_old, new_path, write_cluster
-from ctdbpy.client.cluster_backups.manifest import BackedNode
-from ctdbpy.client.cluster_backups.opening import read_manifest, unpack_cluster, verify
 from ctdbpy.errors import ClientError
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag

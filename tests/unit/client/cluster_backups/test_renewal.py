@@ -7,13 +7,13 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.client.cluster_backups.belongings import Belonging
-from ctdbpy.client.cluster_backups.making import NodePart
-from ctdbpy.client.cluster_backups.manifest import BackedNode
-from ctdbpy.client.cluster_backups.renewal import Words, read_words, renewal, renewed_part
-from ctdbpy.config.cluster_reader import read_cluster
-from ctdbpy.config.nodes import parse_nodes
+from ctdbpy.admin.backup.collection import Belonging
+from ctdbpy.admin.backup.creation import NodePart
+from ctdbpy.admin.backup.manifest import BackedNode
+from ctdbpy.admin.backup.remapping import Words, read_words, renewal, renewed_part
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.nodes import parse_nodes
+from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.errors import ClientError
 
 PATHS = Paths.from_environment({})

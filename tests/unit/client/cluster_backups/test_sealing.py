@@ -10,7 +10,7 @@ from typing import IO
 
 import pytest
 
-from ctdbpy.client.cluster_backups.sealing import opened, read_key, seal
+from ctdbpy.admin.backup.encryption import opened, read_key, seal
 from ctdbpy.errors import ClientError
 
 TEXT = b"the machine's password" * 10_000

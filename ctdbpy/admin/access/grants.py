@@ -1,0 +1,227 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Who may use the API over the network: the cluster's authority, and what it has granted.
+
+Both are in a persistent database, so they are the same on all nodes. A certificate counts while its grant is
+there. Of a token, the database has only the hash.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import secrets
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from ctdbpy.admin.commands.table import Role
+from ctdbpy.admin.remote.credentials import Credentials
+from ctdbpy.admin.remote.targets import SERVER_NAME
+from ctdbpy.client.databases import attach, open_file, read_all
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.transactions import Transaction
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import DbFlag
+
+DATABASE: Final = "ctdbpy_api.tdb"
+#: How long the authority is valid.
+_AUTHORITY_DAYS: Final = 3650
+#: Certificates begin a little earlier, because clocks differ.
+_EARLIER: Final = timedelta(hours=1)
+_AUTHORITY: Final = b"authority"
+_GRANT: Final = b"grant/"
+_SIGNS_CERTIFICATES: Final = x509.KeyUsage(
+    digital_signature=False,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    key_cert_sign=True,
+    crl_sign=False,
+    encipher_only=False,
+    decipher_only=False,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Grant:
+    """A role for the holder of a certificate or token.
+
+    mark: The serial number of the certificate, or the hash of the token.
+    """
+
+    name: str
+    role: str
+    kind: str
+    mark: str
+    made_at: str
+    ends_at: str
+
+    @property
+    def is_over(self) -> bool:
+        return datetime.fromisoformat(self.ends_at) <= datetime.now(UTC)
+
+
+@dataclass(frozen=True, slots=True)
+class Authority:
+    """The certificate that signs all others, and its key, both in PEM."""
+
+    certificate: str
+    key: str
+
+
+def find_grants(cluster: Cluster) -> tuple[Grant, ...]:
+    """All grants, by name. Raises ClientError."""
+    database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
+    with open_file(cluster.connection, database) as tdb:
+        found = [each.value for each in read_all(database, tdb) if each.key.startswith(_GRANT) and each.value]
+    return tuple(sorted((Grant(**json.loads(value)) for value in found), key=lambda each: each.name))
+
+
+def authority(cluster: Cluster) -> Authority:
+    """The cluster's authority. The first caller makes it. Raises ClientError."""
+    database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
+    with Transaction(cluster.connection, database) as transaction:
+        known = transaction.fetch(_AUTHORITY)
+        if known:
+            return Authority(**json.loads(known))
+        made = _new_authority()
+        transaction.store(_AUTHORITY, json.dumps(asdict(made)).encode())
+        return made
+
+
+def grant(
+    cluster: Cluster, name: str, role: Role, days: int, *, with_token: bool
+) -> tuple[Grant, Credentials]:
+    """Grant a role, and return what its holder needs. An earlier grant with this name goes on until its end.
+
+    Raises ClientError.
+    """
+    if not name or not name.isprintable() or "/" in name or len(name) > 64:
+        raise ClientError(f"cannot grant a role to {name!r}: use up to 64 printable characters, without '/'")
+    signer = authority(cluster)
+    now = datetime.now(UTC)
+    ends = now + timedelta(days=days)
+    if with_token:
+        token = secrets.token_urlsafe(32)
+        credentials, mark = Credentials(signer.certificate, token=token), mark_of(token)
+    else:
+        certificate, key = sign(signer, name, ends)
+        credentials = Credentials(signer.certificate, certificate, key)
+        mark = f"{x509.load_pem_x509_certificate(certificate.encode()).serial_number:x}"
+    made = Grant(
+        name,
+        role.name.lower(),
+        "token" if with_token else "certificate",
+        mark,
+        now.isoformat(timespec="seconds"),
+        ends.isoformat(timespec="seconds"),
+    )
+    database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
+    with Transaction(cluster.connection, database) as transaction:
+        transaction.store(_key(made), json.dumps(asdict(made)).encode())
+    return made, credentials
+
+
+def revoke(cluster: Cluster, name: str) -> int:
+    """End all grants with this name. Returns how many there were. Raises ClientError."""
+    ended = [each for each in find_grants(cluster) if each.name == name]
+    if not ended:
+        known = ", ".join(dict.fromkeys(each.name for each in find_grants(cluster))) or "none"
+        raise ClientError(f"cannot revoke '{name}': there is no such grant; there are {known}")
+    database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
+    with Transaction(cluster.connection, database) as transaction:
+        for each in ended:
+            transaction.store(_key(each), b"")
+    return len(ended)
+
+
+def _key(made: Grant) -> bytes:
+    return _GRANT + f"{made.name}/{made.mark}".encode()
+
+
+def mark_of(token: str) -> str:
+    """The hash of a token. Tokens are long and random, so a fast hash is enough."""
+    return hashlib.sha256(token.encode()).hexdigest()
+
+
+# -- certificates -------------------------------------------------------------------------------------
+
+
+def _new_authority() -> Authority:
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "ctdbpy cluster")])
+    now = datetime.now(UTC)
+    made = (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .issuer_name(name)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(now - _EARLIER)
+        .not_valid_after(now + timedelta(days=_AUTHORITY_DAYS))
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        # Strict verifiers, such as Python's since 3.13, insist on these two.
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(_SIGNS_CERTIFICATES, critical=True)
+        .sign(key, hashes.SHA256())
+    )
+    return Authority(_pem(made), _pem_key(key))
+
+
+def sign(
+    signer: Authority, name: str, ends: datetime, *, for_server: bool = False, hosts: Sequence[str] = ()
+) -> tuple[str, str]:
+    """A new certificate and its key, both in PEM.
+
+    One for a server has SERVER_NAME and the names or addresses in `hosts`; one for a client has none.
+    """
+    issuer = x509.load_pem_x509_certificate(signer.certificate.encode())
+    signing = serialization.load_pem_private_key(signer.key.encode(), None)
+    assert isinstance(signing, ec.EllipticCurvePrivateKey)
+    key = ec.generate_private_key(ec.SECP256R1())
+    use = ExtendedKeyUsageOID.SERVER_AUTH if for_server else ExtendedKeyUsageOID.CLIENT_AUTH
+    builder = (
+        x509.CertificateBuilder()
+        .subject_name(
+            x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name.encode()[:64].decode(errors="ignore"))])
+        )
+        .issuer_name(issuer.subject)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(datetime.now(UTC) - _EARLIER)
+        .not_valid_after(ends)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([use]), critical=False)
+        .add_extension(
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()), critical=False
+        )
+    )
+    if for_server:
+        names = x509.SubjectAlternativeName([_host(each) for each in (SERVER_NAME, *hosts)])
+        builder = builder.add_extension(names, critical=False)
+    return _pem(builder.sign(signing, hashes.SHA256())), _pem_key(key)
+
+
+def _host(text: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ip_address(text))
+    except ValueError:
+        return x509.DNSName(text)
+
+
+def _pem(certificate: x509.Certificate) -> str:
+    return certificate.public_bytes(serialization.Encoding.PEM).decode()
+
+
+def _pem_key(key: ec.EllipticCurvePrivateKey) -> str:
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    ).decode()

@@ -1,0 +1,315 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Collects the files for a node's backup: configuration that an administrator wrote, and Samba's secrets.
+
+Files of packages, data in the cluster file system and the host's network configuration are left out.
+"""
+
+from __future__ import annotations
+
+import grp
+import os
+import pwd
+import re
+import stat
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.admin.backup.manifest import FILE_BYTES_MAX, is_foreign
+from ctdbpy.config.configuration import load
+from ctdbpy.config.legacy.script_options import parse_plain_options
+from ctdbpy.config.parsing.files import BYTE_ORDER_MARK
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.fence_devices import FenceDevice, Kind
+from ctdbpy.config.schema.mounts import mount_of
+from ctdbpy.config.schema.settings import Settings
+from ctdbpy.config.yaml.reader import read_what_is_right
+from ctdbpy.errors import ConfigError, StoreError
+from ctdbpy.store.tdb import Tdb
+
+SAMBA_CONF: Final = "/etc/samba/smb.conf"
+_PRIVATE: Final = "/var/lib/samba/private"
+_USERSHARES: Final = "/var/lib/samba/usershares"
+_KEYTAB: Final = "/etc/krb5.keytab"
+_GANESHA: Final = "/etc/ganesha/ganesha.conf"
+_ISCSI: Final = "iscsi.yaml"
+_NFS: Final = ("/etc/exports", "/etc/exports.d/*.exports", "/etc/nfs.conf", "/etc/nfs.conf.d/*.conf")
+
+#: Options of smb.conf that name a file with more configuration.
+_SAMBA_FILES: Final = frozenset({"include", "config file", "username map"})
+_SAMBA_KEYTAB: Final = "dedicated keytab file"
+_SAMBA_PRIVATE: Final = ("private dir", "private directory")
+_MACRO: Final = re.compile(r"%.")
+_GANESHA_INCLUDE: Final = re.compile(r"^[ \t]*%include[ \t]+\"?([^\s\";]+)", re.MULTILINE)
+_PASSWORD_FILE: Final = re.compile(r"password file[\"']?[ \t]*:[ \t]*[\"']?([^\"'\s,}#]+)")
+#: Options of fence agents that name a file with a key or a password.
+_AGENT_SECRETS: Final = frozenset(
+    {"identity_file", "passwd_script", "password_script", "snmp_priv_passwd_script"}
+)
+_READS: Final = 5
+#: Maximum for all files of one host. More cannot be configuration, and a backup holds many nodes.
+_ALL_BYTES_MAX: Final = 128 << 20
+#: Paths that belong to one host, even if they are on a separate file system.
+_OF_THE_HOST: Final = ("/etc/", "/var/", "/usr/", "/opt/", "/root/")
+
+
+@dataclass(frozen=True, slots=True)
+class Belonging:
+    """A file with its content, or a link to `target`. mount: see `BackedFile`."""
+
+    path: str
+    content: bytes = b""
+    target: str = ""
+    mode: int = 0o644
+    owner: str = "root"
+    group: str = "root"
+    mount: str = ""
+    is_secret: bool = False
+
+
+def belongings(
+    paths: Paths, *, secrets: bool, root: Path = Path("/")
+) -> tuple[tuple[Belonging, ...], tuple[str, ...]]:
+    """Collect the files of this host. Returns them, and a text for each that could not be read.
+
+    secrets: Include files with secrets. root: Directory in which the host's `/` is.
+    """
+    gathered = _Gathering(root, secrets)
+    given = list(_options(paths, root, gathered.missing))
+    options = dict(given)
+    targets = [options.get("CTDB_ISCSI_TARGETS") or str(paths.etc / _ISCSI)]
+    for path in (text for each in targets for text in _PASSWORD_FILE.findall(gathered.text(each))):
+        gathered.file(path, is_secret=True)
+    for pattern in (f"{paths.cluster_key}*", f"{paths.cluster_key.with_name('.cluster.key')}*"):
+        # Drafts and copies that editors keep have the same secrets.
+        gathered.files(pattern, is_secret=True)
+    gathered.tree(str(paths.cluster.with_name("secrets")), is_secret=True)
+    for device in _fence_devices(gathered.text(str(paths.cluster))):
+        for _name, path in (*device.secrets, *(each for each in device.options if each[0] in _AGENT_SECRETS)):
+            gathered.file(path, is_secret=True)
+        if device.kind in (Kind.COMMAND, Kind.AGENT):
+            given.append(("fence device", device.target))
+    gathered.samba()
+    for tree in dict.fromkeys((str(paths.etc), str(paths.cluster.parent))):
+        gathered.tree(tree)
+    for pattern in _NFS:
+        gathered.files(pattern)
+    gathered.including(options.get("CTDB_GANESHA_CONF") or _GANESHA, _GANESHA_INCLUDE.findall)
+    for name, value in given:
+        for word in value.removeprefix("!").split():
+            if word.startswith("/"):
+                gathered.files(f"{word}/*" if name.endswith("CHECKS_DIR") else word)
+    found = sorted(gathered.found.values(), key=lambda each: each.path)
+    return tuple(found), tuple(gathered.missing)
+
+
+def samba_options(text: str) -> Iterator[tuple[str, str]]:
+    """Options of all sections of smb.conf: name (lower case, single blanks) and value."""
+    for line in text.replace("\\\n", "").splitlines():
+        name, equals, value = line.strip().partition("=")
+        if equals and not name.startswith(("#", ";")):
+            yield " ".join(name.lower().split()), value.strip().strip('"')
+
+
+def _options(paths: Paths, root: Path, missing: list[str]) -> Iterator[tuple[str, str]]:
+    """Settings and options of event scripts whose values may name files."""
+    if root == Path("/"):
+        try:
+            configuration = load(paths)
+        except ConfigError as error:
+            missing.append(f"files that the configuration names: {str(error).splitlines()[0]}")
+        else:
+            yield from _settings(configuration.settings)
+            for option in configuration.script_options or ():
+                yield option.name, option.value
+    etc = root / str(paths.etc).lstrip("/")
+    for file in (etc / "script.options", *sorted((etc / "events" / "legacy").glob("*.options"))):
+        try:
+            text = file.read_text(encoding="utf-8", errors="replace")
+        except OSError:
+            continue
+        yield from ((name, value) for _line, name, value in parse_plain_options(text, str(paths.etc)))
+
+
+def _fence_devices(text: str) -> list[FenceDevice]:
+    """The fence devices of all nodes in a cluster file, even if it has mistakes elsewhere."""
+    try:
+        nodes = read_what_is_right(text.removeprefix(BYTE_ORDER_MARK), "")[0].nodes
+    except ConfigError:
+        return []  # `_options` reports it.
+    return [device for node in nodes for level in node.fences for device in level]
+
+
+def _settings(settings: Settings) -> Iterator[tuple[str, str]]:
+    """Settings that name programs or scripts. A cluster lock that is a file has no content."""
+    lock = settings.lock or ""
+    yield "cluster lock", lock if lock.startswith("!") else ""
+    yield "nodes list", settings.nodes_list or ""
+    yield "fence command", settings.fence_command or ""
+    yield "storage driver", driver if (driver := settings.storage_driver or "").startswith("/") else ""
+    yield "lock debug script", str(settings.lock_debug_script or "")
+    yield "event debug script", str(settings.event_debug_script or "")
+
+
+class _Gathering:
+    """The files found so far, by path."""
+
+    def __init__(self, root: Path, secrets: bool) -> None:
+        self.found: dict[str, Belonging] = {}
+        self.missing: list[str] = []
+        self._root = root
+        self._secrets = secrets
+        self._hidden: set[str] = set()
+        self._bytes_left = _ALL_BYTES_MAX
+
+    def tree(self, directory: str, *, is_secret: bool = False) -> None:
+        """Add all files and links below a directory."""
+        for here, directories, files in os.walk(self._place(directory)):
+            directories.sort()
+            links = [each for each in directories if os.path.islink(os.path.join(here, each))]
+            for name in sorted((*files, *links)):
+                self.file(self._path(os.path.join(here, name)), is_secret=is_secret)
+
+    def files(self, pattern: str, *, is_secret: bool = False) -> None:
+        """Add the files that match a shell pattern."""
+        if not any(letter in pattern for letter in "*?["):
+            self.file(pattern, is_secret=is_secret)
+            return
+        for place in sorted(self._root.glob(pattern.lstrip("/"))):
+            self.file(self._path(str(place)), is_secret=is_secret)
+
+    def including(self, first: str, named: Callable[[str], Iterable[str]]) -> None:
+        """Add a file, the files that `named` finds in its text, the files named in those, and so on."""
+        ahead, seen = [first], set[str]()
+        while ahead:
+            path = os.path.join(os.path.dirname(first), ahead.pop())
+            if path in seen or not path.startswith("/"):
+                continue
+            seen.add(path)
+            self.files(path)
+            if "*" not in path:
+                ahead.extend(named(self.text(path)))
+            else:
+                ahead.extend(self._path(str(each)) for each in self._root.glob(path.lstrip("/")))
+
+    def samba(self) -> None:
+        """Add smb.conf, the files that it includes, and Samba's secrets."""
+        private, keytabs, shares = {_PRIVATE}, {_KEYTAB}, {_USERSHARES}
+
+        def named(text: str) -> Iterator[str]:
+            for name, value in samba_options(text):
+                if name in _SAMBA_PRIVATE:
+                    private.add(value)
+                elif name == "usershare path":
+                    shares.add(value)
+                elif name == _SAMBA_KEYTAB:
+                    keytabs.add(value.rpartition(":")[2])
+                elif name in _SAMBA_FILES and value.startswith("/"):
+                    # Macros depend on the client, user or host. So take all files that match.
+                    yield _MACRO.sub("*", value)
+
+        self.including(SAMBA_CONF, named)
+        for path in sorted(keytabs):
+            self.file(path, is_secret=True)
+        for directories, is_secret in ((private, True), (shares, False)):
+            for path in sorted(directories):
+                if path.startswith("/"):
+                    self.tree(path, is_secret=is_secret)
+
+    def file(self, path: str, *, is_secret: bool = False) -> None:
+        """Add a file, or a link and its target. A missing file is ignored."""
+        path = os.path.normpath(path)
+        if path in self.found or path in self._hidden or is_foreign(path) or not path.startswith("/"):
+            return
+        place = self._place(path)
+        if is_secret and not self._secrets:
+            self._hidden.add(path)
+            if os.path.islink(place):
+                self.file(os.path.join(os.path.dirname(path), os.readlink(place)), is_secret=True)
+            return
+        try:
+            about = os.lstat(place)
+            if stat.S_ISLNK(about.st_mode):
+                target = os.readlink(place)
+                self.found[path] = Belonging(path, target=target, mount=_mount(path))
+                self.file(os.path.join(os.path.dirname(path), target), is_secret=is_secret)
+                return
+            if not stat.S_ISREG(about.st_mode):
+                return
+            content = _read_database(place) if is_secret and path.endswith((".tdb", ".ldb")) else _read(place)
+            self._bytes_left -= len(content)
+            if self._bytes_left < 0:
+                raise OSError(f"all files together are larger than {_ALL_BYTES_MAX >> 20} MiB")
+        except (FileNotFoundError, NotADirectoryError):
+            return
+        except OSError as error:
+            self.missing.append(f"'{path}': {error.strerror or error}")
+            return
+        self.found[path] = Belonging(
+            path,
+            content,
+            mode=stat.S_IMODE(about.st_mode) & 0o777,
+            owner=_name(lambda: pwd.getpwuid(about.st_uid).pw_name, about.st_uid),
+            group=_name(lambda: grp.getgrgid(about.st_gid).gr_name, about.st_gid),
+            mount=_mount(path),
+            is_secret=is_secret,
+        )
+
+    def text(self, path: str) -> str:
+        """The content of a file as text, "" if it cannot be read."""
+        try:
+            return _read(self._place(path)).decode(errors="replace")
+        except OSError:
+            return ""
+
+    def _place(self, path: str) -> str:
+        return os.path.join(self._root, path.lstrip("/"))
+
+    def _path(self, place: str) -> str:
+        return "/" + os.path.relpath(place, self._root)
+
+
+def _read(place: str) -> bytes:
+    """Read a plain file that does not change meanwhile. Raises OSError."""
+    for _ in range(_READS):
+        # O_NONBLOCK: if a pipe has replaced the file, opening it must not block.
+        with open(os.open(place, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
+            before = os.fstat(file.fileno())
+            if not stat.S_ISREG(before.st_mode):
+                raise OSError("it is not a plain file")
+            if before.st_size > FILE_BYTES_MAX:
+                raise OSError(f"it is larger than {FILE_BYTES_MAX >> 20} MiB")
+            data = file.read(FILE_BYTES_MAX + 1)
+            after = os.fstat(file.fileno())
+        if len(data) == after.st_size and before.st_mtime_ns == after.st_mtime_ns:
+            return data
+    raise OSError("it changes while it is read")
+
+
+def _read_database(place: str) -> bytes:
+    """Read a TDB file while it is locked: other writers wait until it is read."""
+    try:
+        with Tdb.open(place, open_flags=os.O_RDWR) as tdb:
+            tdb.lockall()
+            try:
+                return _read(place)
+            finally:
+                tdb.unlockall()
+    except StoreError:
+        return _read(place)
+
+
+def _mount(path: str) -> str:
+    """Mount point of a file system that other hosts may share, "" for a path that belongs to this host."""
+    if path.startswith(_OF_THE_HOST):
+        return ""
+    mount = mount_of(path)
+    return "" if mount is None or mount.is_own or mount.place == "/" else mount.place
+
+
+def _name(known: Callable[[], str], number: int) -> str:
+    try:
+        return known()
+    except KeyError:
+        return str(number)

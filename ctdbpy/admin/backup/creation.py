@@ -1,0 +1,271 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Makes the backup of a cluster from the files of each node and one copy of each database."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import IO, Final
+
+import ctdbpy
+from ctdbpy.admin.backup.archive import FAST, Archive, Draft
+from ctdbpy.admin.backup.collection import Belonging
+from ctdbpy.admin.backup.encryption import seal
+from ctdbpy.admin.backup.manifest import BackedDatabase, BackedFile, BackedNode, Manifest, Member
+from ctdbpy.client import databases
+from ctdbpy.client.backups import write_backup_to
+from ctdbpy.client.connection import Connection, NoDaemon
+from ctdbpy.errors import CtdbpyError
+from ctdbpy.host.files.atomic import put_in_place
+from ctdbpy.wire.constants import DbFlag
+
+SEALED: Final = "secrets.tar.gz.gpg"
+#: Samba's secrets in cluster databases: the machine account's password, and those of local users.
+SAMBAS_SECRETS: Final = frozenset({"secrets.tdb", "passdb.tdb"})
+#: The API's database has the private key of its authority.
+SECRET_DATABASES: Final = SAMBAS_SECRETS | {"ctdbpy_api.tdb"}
+
+_PREFIX: Final = "cluster-"
+_SUFFIX: Final = ".tar.gz"
+#: Suffix of backups that lack something.
+_PARTIAL: Final = ".partial.tar.gz"
+#: An unfinished draft that is older than this was left behind by a process that has ended.
+_DRAFT_S: Final = 24 * 3600
+
+
+@dataclass(frozen=True, slots=True)
+class NodePart:
+    """The files of one node. missing: what could not be read, with the reasons."""
+
+    node: BackedNode
+    belongings: tuple[Belonging, ...]
+    missing: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DatabasePart:
+    """One committed state of a database, in the format of `ctdb backupdb`."""
+
+    name: str
+    flags: DbFlag
+    records: int
+    file: IO[bytes]
+
+
+# -- the part of one node ---------------------------------------------------------------------------
+
+
+def write_part(file: IO[bytes], part: NodePart, stored: Iterable[DatabasePart] = ()) -> None:
+    """Write a node's part as an archive.
+
+    The node that makes a backup reads such archives, and so does a host that is restored as this node.
+    """
+    draft = Draft()
+    files = _merged(draft, [part])
+    draft.write(file, _manifest([part], _added(draft, stored), files, part.missing), FAST)
+
+
+def read_part(file: IO[bytes]) -> NodePart:
+    """Read an archive of `write_part` that has no databases. Raises Damaged."""
+    archive = Archive(file)
+    contents = {member.name: content.read() for member, content in archive.members()}
+    manifest = archive.manifest
+    return NodePart(
+        manifest.nodes[0],
+        tuple(belonging(each, contents[each.member.name] if each.member else b"") for each in manifest.files),
+        manifest.missing,
+    )
+
+
+def belonging(file: BackedFile, content: bytes) -> Belonging:
+    """Convert a file of a backup to a file of a host."""
+    return Belonging(
+        file.path, content, file.target, file.mode, file.owner, file.group, file.mount, file.is_secret
+    )
+
+
+# -- databases --------------------------------------------------------------------------------------
+
+
+def read_databases(
+    connection: Connection, scratch: Path, stack: ExitStack, *, secrets: bool, progress: Callable[[str], None]
+) -> tuple[list[DatabasePart], list[str]]:
+    """Copy all persistent and replicated databases. Returns the copies, and why others could not be read.
+
+    The copies are unnamed files in `scratch`, or in memory if they contain secrets. Raises OSError.
+    """
+    parts, missing = [], []
+    for database in sorted(databases.list_databases(connection, connection.pnn), key=lambda each: each.name):
+        is_secret = database.name in SECRET_DATABASES
+        if database.is_volatile or (is_secret and not secrets):
+            continue
+        progress(f"'{database.name}' is copied")
+        file = stack.enter_context(_nameless(scratch, in_memory=is_secret))
+        try:
+            with databases.open_file(connection, database) as tdb:
+                written = write_backup_to(
+                    file, database.name, database.name, database.flags, database.db_id, tdb
+                )
+        except NoDaemon:
+            raise
+        except CtdbpyError as error:
+            missing.append(f"database '{database.name}': {error}")
+            continue
+        file.flush()
+        parts.append(DatabasePart(database.name, database.flags, written.records, file))
+    return parts, missing
+
+
+def _nameless(scratch: Path, *, in_memory: bool) -> IO[bytes]:
+    if in_memory:
+        return open(os.memfd_create("ctdbpy-backup"), "w+b")
+    return tempfile.TemporaryFile(dir=scratch, prefix=".cluster-")
+
+
+# -- the whole --------------------------------------------------------------------------------------
+
+
+def write_cluster(
+    path: Path, parts: Sequence[NodePart], stored: Sequence[DatabasePart], missing: Iterable[str], key: bytes
+) -> Manifest:
+    """Write the backup of a cluster, readable only by its owner. Without a key it has no secrets.
+
+    It is written to a temporary file first and then renamed. So `path` is never incomplete.
+    Raises OSError, ClientError.
+    """
+    missing = [*missing, *(f"node {part.node.number}: {each}" for part in parts for each in part.missing)]
+    draft = path.with_name(f".{path.name}.{os.getpid()}.part")
+    try:
+        with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            manifest = _write_both(file, path.parent, parts, stored, missing, key)
+        put_in_place(draft, path)
+    finally:
+        draft.unlink(missing_ok=True)
+    return manifest
+
+
+def _write_both(
+    file: IO[bytes],
+    scratch: Path,
+    parts: Sequence[NodePart],
+    stored: Sequence[DatabasePart],
+    missing: list[str],
+    key: bytes,
+) -> Manifest:
+    plain = [_chosen(part, is_secret=False) for part in parts]
+    draft = Draft()
+    if not key:
+        manifest = _manifest(parts, _added(draft, stored), _merged(draft, plain), missing)
+        draft.write(file, manifest)
+        return manifest
+    inner = Draft()
+    secret_databases = _added(inner, (each for each in stored if each.name in SECRET_DATABASES))
+    secret_files = _merged(inner, [_chosen(part, is_secret=True) for part in parts])
+    secrets = _manifest(parts, secret_databases, secret_files)
+    with tempfile.TemporaryFile(dir=scratch) as sealed:
+        seal(key, lambda target: inner.write(target, secrets), sealed)
+        member = draft.add(SEALED, sealed)
+        plain_databases = _added(draft, (each for each in stored if each.name not in SECRET_DATABASES))
+        manifest = _manifest(parts, plain_databases, _merged(draft, plain), missing, member)
+        draft.write(file, manifest)
+    return manifest
+
+
+def _manifest(
+    parts: Sequence[NodePart],
+    stored: tuple[BackedDatabase, ...],
+    files: tuple[BackedFile, ...],
+    missing: Iterable[str] = (),
+    sealed: Member | None = None,
+) -> Manifest:
+    return Manifest(
+        made=time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
+        program=f"ctdbpy {ctdbpy.__version__}",
+        nodes=tuple(part.node for part in parts),
+        databases=stored,
+        files=files,
+        missing=tuple(missing),
+        sealed=sealed,
+    )
+
+
+def _added(draft: Draft, stored: Iterable[DatabasePart]) -> tuple[BackedDatabase, ...]:
+    return tuple(
+        BackedDatabase(
+            each.name, int(each.flags), each.records, draft.add(f"databases/{each.name}.backup", each.file)
+        )
+        for each in stored
+    )
+
+
+def _merged(draft: Draft, parts: Sequence[NodePart]) -> tuple[BackedFile, ...]:
+    """The files of all nodes. A file that is identical on several nodes is stored once."""
+    nodes: dict[Belonging, list[int]] = {}
+    variants: dict[str, int] = {}
+    for part in parts:
+        for each in part.belongings:
+            if each not in nodes:
+                variants[each.path] = variants.get(each.path, 0) + 1
+            nodes.setdefault(each, []).append(part.node.number)
+    files = []
+    for each, numbers in sorted(nodes.items(), key=lambda item: (item[0].path, item[1])):
+        place = "files" if variants[each.path] == 1 else f"node-{'+'.join(map(str, numbers))}"
+        member = None if each.target else draft.add(f"{place}{each.path}", each.content)
+        files.append(
+            BackedFile(
+                each.path,
+                tuple(numbers),
+                each.mode,
+                each.owner,
+                each.group,
+                member,
+                each.target,
+                each.mount,
+                each.is_secret,
+            )
+        )
+    return tuple(files)
+
+
+def _chosen(part: NodePart, *, is_secret: bool) -> NodePart:
+    return replace(
+        part, belongings=tuple(each for each in part.belongings if each.is_secret is is_secret), missing=()
+    )
+
+
+# -- many backups -----------------------------------------------------------------------------------
+
+
+def new_path(directory: Path, *, is_whole: bool) -> Path:
+    """The path for a backup that is made now."""
+    now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    return directory / f"{_PREFIX}{now}{_SUFFIX if is_whole else _PARTIAL}"
+
+
+def forget_old(directory: Path, keep: int) -> list[Path]:
+    """Delete old backups and abandoned drafts; the newest `keep` backups stay. Raises OSError.
+
+    Complete and incomplete backups are counted separately, so incomplete ones never replace complete ones.
+    """
+    found = sorted(directory.glob(f"{_PREFIX}*{_SUFFIX}"), reverse=True)
+    partial = [path for path in found if path.name.endswith(_PARTIAL)]
+    whole = [path for path in found if path not in partial]
+    old = whole[keep:] + partial[keep:]
+    drafts = directory.glob(f".{_PREFIX}*.part")
+    for path in (*old, *_abandoned(drafts)):
+        path.unlink(missing_ok=True)
+    return old
+
+
+def _abandoned(drafts: Iterable[Path]) -> Iterator[Path]:
+    for path in drafts:
+        try:
+            if time.time() - path.stat().st_mtime > _DRAFT_S:
+                yield path
+        except FileNotFoundError:
+            continue

@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Read, verify and unpack a cluster backup. Each error is one line."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+from ctdbpy.admin.backup.archive import Archive, Readable, unpack
+from ctdbpy.admin.backup.collection import Belonging
+from ctdbpy.admin.backup.creation import NodePart, belonging
+from ctdbpy.admin.backup.encryption import opened
+from ctdbpy.admin.backup.manifest import BackedDatabase, Damaged, Manifest
+from ctdbpy.client.backups import read_backup
+from ctdbpy.errors import ClientError
+
+
+@dataclass(frozen=True, slots=True)
+class Unpacked:
+    """The contents of a backup. databases: each with its file in the format of `ctdb backupdb`."""
+
+    manifest: Manifest
+    parts: tuple[NodePart, ...]
+    databases: tuple[tuple[BackedDatabase, Path], ...]
+
+
+def read_manifest(path: Path) -> Manifest:
+    """Read only the manifest of a backup. Raises ClientError."""
+    with _reading(path) as file:
+        return Archive(file).manifest
+
+
+def verify(path: Path, key: bytes) -> Manifest:
+    """Read and check a whole backup, with a key also its secrets. Raises ClientError if it is damaged."""
+    with _reading(path) as file:
+        archive = Archive(file)
+        _need_secrets(archive.manifest, key)
+        for member, content in archive.members():
+            if key and member == archive.manifest.sealed:
+                _verify_secrets(content, key)
+    return archive.manifest
+
+
+def _need_secrets(manifest: Manifest, key: bytes) -> None:
+    if key and manifest.sealed is None:
+        raise Damaged("it was made without secrets; leave --secrets out")
+
+
+def _verify_secrets(sealed: Readable, key: bytes) -> None:
+    with tempfile.TemporaryFile() as file:
+        shutil.copyfileobj(sealed, file)
+        file.seek(0)
+        with opened(key, file) as plain:
+            for _member, _content in Archive(plain).members():
+                pass
+
+
+def unpack_cluster(path: Path, scratch: Path, key: bytes) -> Unpacked:
+    """Unpack a backup into a directory that only root can read. With a key, unpack its secrets, too.
+
+    Raises ClientError.
+    """
+    with _reading(path) as file:
+        archive = Archive(file)
+        manifest = archive.manifest
+        _need_secrets(manifest, key)
+        contents = _unpack(archive, scratch / "plain")
+        files, stored = _parts(manifest, contents)
+        if key and manifest.sealed is not None:
+            with contents[manifest.sealed.name].open("rb") as sealed, opened(key, sealed) as plain:
+                secrets = Archive(plain)
+                contents = _unpack(secrets, scratch / "secrets")
+            secret_files, secret_databases = _parts(secrets.manifest, contents)
+            files, stored = files + secret_files, stored + secret_databases
+    parts = tuple(
+        NodePart(node, tuple(each for numbers, each in files if node.number in numbers))
+        for node in manifest.nodes
+    )
+    return Unpacked(manifest, parts, tuple(stored))
+
+
+def _parts(
+    manifest: Manifest, contents: dict[str, Path]
+) -> tuple[list[tuple[tuple[int, ...], Belonging]], list[tuple[BackedDatabase, Path]]]:
+    """Files with the numbers of their nodes, and databases with their unpacked files."""
+    files = [
+        (each.nodes, belonging(each, contents[each.member.name].read_bytes() if each.member else b""))
+        for each in manifest.files
+    ]
+    return files, [(each, contents[each.member.name]) for each in manifest.databases]
+
+
+def _unpack(archive: Archive, directory: Path) -> dict[str, Path]:
+    directory.mkdir(mode=0o700)
+    return unpack(archive, directory)
+
+
+@contextmanager
+def _reading(path: Path) -> Iterator[IO[bytes]]:
+    try:
+        with path.open("rb") as file:
+            yield file
+    except Damaged as error:
+        raise ClientError(f"cannot use backup '{path}': {_database_backup(path) or error}") from error
+    except OSError as error:
+        raise ClientError(f"cannot use backup '{path}': {error.strerror or error}") from error
+
+
+def _database_backup(path: Path) -> str:
+    """Say so if the file is a backup of one database; empty if it is not."""
+    try:
+        name = read_backup(str(path)).name
+    except (ClientError, OSError):
+        return ""
+    return f"it has database '{name}' alone; use `ctdbctl db restore`"

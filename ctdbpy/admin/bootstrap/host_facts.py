@@ -1,0 +1,224 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What `ctdbctl cluster init` wants to know of each host, found on that host. Nothing is changed."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import ctdbpy
+from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, Interface, without_place
+from ctdbpy.admin.checks.network import firewall_problems, interface_of
+from ctdbpy.client.connection import Connection, NoDaemon
+from ctdbpy.config.configuration import Configuration, host_problems, host_warnings, load_cluster
+from ctdbpy.config.key_file import read_keys
+from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.mounts import cluster_mounts
+from ctdbpy.config.validation.plausibility import mistakes_of
+from ctdbpy.errors import ClientError, ConfigError, HostError
+from ctdbpy.host.ip import netlink
+from ctdbpy.host.ip.announcements import text_of
+
+_SAMBA_LIMIT_S: Final = 20.0
+_ANSWER_S: Final = 5.0
+_ROUTES: Final = Path("/proc/net/route")
+#: Event scripts attach this database as soon as the daemon runs. It holds nothing that has to be kept.
+_SCRIPTS_OWN: Final = "ctdb.tdb"
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """The files of the new cluster. key_ids: of its keys, in their order. probe: a locked file, or ""."""
+
+    text: str
+    key_ids: tuple[str, ...]
+    probe: str = ""
+
+
+def mark_path(paths: Paths) -> Path:
+    """This file is there from the first change of `cluster init` until the new cluster is healthy."""
+    return paths.cluster.with_name("cluster-init.unfinished")
+
+
+# -- the report -------------------------------------------------------------------------------------------
+
+
+def look(paths: Paths) -> HostReport:
+    """This host's report. Raises HostError."""
+    is_unfinished = mark_path(paths).exists()
+    return HostReport(
+        name=socket.gethostname().partition(".")[0],
+        release=ctdbpy.__version__,
+        samba=_samba(),
+        wall_us=time.time_ns() // 1000,
+        interfaces=tuple(_interfaces()),
+        mounts=tuple(cluster_mounts()),
+        taken="" if is_unfinished else why_taken(paths),
+        is_unfinished=is_unfinished,
+    )
+
+
+def why_taken(paths: Paths) -> str:
+    """Why this host belongs to a cluster already, "" if it does not."""
+    if running := _running(paths):
+        return running
+    for file in (paths.cluster, Path(paths.nodes)):
+        if file.exists() and file.stat().st_size:
+            return (
+                f"it is a node of a cluster already: '{file}' is there; if that cluster is gone for good, "
+                "move the file away"
+            )
+    return _old_databases(paths)
+
+
+def _running(paths: Paths) -> str:
+    try:
+        with Connection(paths.socket, timeout_s=_ANSWER_S) as connection:
+            return (
+                f"its daemon runs already, as node {connection.pnn} of a cluster; 'ctdbctl config apply' "
+                "changes that cluster, also its list of nodes"
+            )
+    except NoDaemon:
+        return ""
+    except ClientError as error:
+        return f"a daemon runs there already, but does not answer: {error}"
+
+
+def _old_databases(paths: Paths) -> str:
+    found = [each for each in sorted(paths.persistent.glob("*.tdb.*")) if each.stem != _SCRIPTS_OWN]
+    if not found:
+        return ""
+    return (
+        f"it has databases of an earlier cluster, such as '{found[0]}'; move them away, or restore that "
+        "cluster with 'ctdbctl backup restore'"
+    )
+
+
+def _samba() -> str:
+    program = shutil.which("smbd", path=f"{os.environ.get('PATH', '')}:/usr/sbin")
+    if program is None:
+        return ""
+    try:
+        said = subprocess.run([program, "-V"], capture_output=True, timeout=_SAMBA_LIMIT_S, check=False)
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return said.stdout.decode(errors="replace").strip().removeprefix("Version ")
+
+
+def _interfaces() -> Iterator[Interface]:
+    try:
+        with closing(netlink.Netlink()) as route:
+            links, addresses = netlink.links(route), netlink.addresses(route)
+    except OSError as error:
+        raise HostError(f"cannot list the host's interfaces: {error.strerror}") from error
+    default = _default_route()
+    for index, link in sorted(links.items()):
+        own = [each for each in addresses if each.index == index]
+        texts = tuple(f"{text_of(each.address)}/{each.prefix}" for each in own)
+        yield Interface(link.name, texts, link.name == default)
+
+
+def _default_route() -> str:
+    """The interface of the default route of IPv4, "" without one. Source: proc(5), /proc/net/route."""
+    try:
+        rows = [line.split() for line in _ROUTES.read_text().splitlines()[1:]]
+    except OSError:
+        return ""
+    return next((row[0] for row in rows if len(row) > 7 and row[1] == row[7] == "00000000"), "")
+
+
+# -- the check --------------------------------------------------------------------------------------------
+
+
+def problems(paths: Paths, wanted: Wanted) -> Iterator[str]:
+    """Why this host cannot be a node of the wanted cluster, each with its repair."""
+    is_same = has_files(paths, wanted)
+    if not is_same:
+        taken = _old_databases(paths) if mark_path(paths).exists() else why_taken(paths)
+        if taken:
+            yield taken
+            return
+    try:
+        configuration = load_cluster(wanted.text, SOURCE, paths)
+    except ConfigError as error:
+        yield from map(without_place, str(error).split("\n"))
+        return
+    yield from map(without_place, (*host_problems(configuration), *host_warnings(configuration)))
+    yield from map(without_place, mistakes_of(configuration))
+    if wanted.probe and (trouble := _probe(wanted.probe)):
+        yield trouble
+    own = next((each.address for each in configuration.nodes if host_has(each.address)), "")
+    if not _running(paths):
+        yield from _port_problems(own, configuration.port)
+        yield from _present_addresses(configuration)
+    try:
+        yield from firewall_problems(configuration.port, interface_of(own))
+    except HostError:
+        pass  # A rule may still block the port. Then the nodes do not reach each other, and that is reported.
+
+
+def has_files(paths: Paths, wanted: Wanted) -> bool:
+    """True if the wanted files are there already."""
+    try:
+        text = read_text(paths.cluster)
+        ids = [key.id for key in read_keys(paths.cluster_key)]
+    except ConfigError:
+        return False
+    return text == wanted.text and ids == [*wanted.key_ids]
+
+
+def _port_problems(address: str, port: int) -> Iterator[str]:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    for kind, name in ((socket.SOCK_STREAM, "TCP"), (socket.SOCK_DGRAM, "UDP")):
+        with socket.socket(family, kind) as tried:
+            tried.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind == socket.SOCK_STREAM))
+            try:
+                tried.bind((address, port))
+            except OSError as error:
+                yield (
+                    f"{name} port {port} of {address} is not free: {error.strerror}; 'ss -lnp' names the "
+                    "program that has it: stop it"
+                )
+
+
+def _present_addresses(configuration: Configuration) -> Iterator[str]:
+    """Public addresses that the host has already. The daemon has to put them, and to remove them."""
+    for each in configuration.public_addresses:
+        if interface := interface_of(each.address):
+            yield (
+                f"public address {each.address} is on '{interface}' already; take it out of the host's "
+                f"network configuration, then run 'ip address del {each.address}/{each.prefix} dev "
+                f"{interface}'"
+            )
+
+
+def _probe(path: str) -> str:
+    """Look at a file that another host holds a lock on."""
+    directory = os.path.dirname(path)
+    try:
+        with open(path, "r+b") as file:
+            fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except FileNotFoundError:
+        return (
+            f"it does not see a file that another node has just made in '{directory}': mount the cluster "
+            "file system there"
+        )
+    except BlockingIOError:
+        return ""
+    except OSError as error:
+        return f"it cannot lock a file in '{directory}': {error.strerror}"
+    return (
+        f"it got a lock in '{directory}' that another node holds: the file system there has no locks between "
+        "hosts; turn them on (mount options, lock service), or have a majority without a lock"
+    )

@@ -1,0 +1,240 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Works out the cluster file of a new cluster from an administrator's answers and what its hosts report.
+
+Nothing here asks a host or a person: `cluster_init` does that, and `new_host` collects the reports.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
+from typing import Any, Final
+
+from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
+from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode, Given
+from ctdbpy.config.schema.public_addresses import parse_address_with_prefix
+from ctdbpy.errors import ConfigError
+
+#: The file's name in messages about answers.
+SOURCE: Final = "cluster.yaml"
+#: Where the lock is proposed, below the mount point of the cluster file system.
+LOCK: Final = ".ctdb/lock"
+_LETTER: Final = re.compile("[A-Za-z]")
+
+
+@dataclass(frozen=True, slots=True)
+class Interface:
+    """An interface with its addresses, each with a prefix length. has_default: the default route uses it."""
+
+    name: str
+    addresses: tuple[str, ...]
+    has_default: bool = False
+
+    def networks(self) -> Iterator[IPv4Interface | IPv6Interface]:
+        """Its addresses that other hosts can use."""
+        for text in self.addresses:
+            one = ip_interface(text)
+            if not (one.ip.is_loopback or one.ip.is_link_local):
+                yield one
+
+
+@dataclass(frozen=True, slots=True)
+class HostReport:
+    """What a host says about itself.
+
+    taken: why it cannot become a node of a new cluster, "" if it can. is_unfinished: an earlier run has
+    written files there, but has not finished. wall_us: its clock. mounts: its cluster file systems.
+    """
+
+    name: str
+    release: str
+    samba: str
+    wall_us: int
+    interfaces: tuple[Interface, ...]
+    mounts: tuple[str, ...] = ()
+    taken: str = ""
+    is_unfinished: bool = False
+
+    @classmethod
+    def from_data(cls, data: Mapping[str, Any]) -> HostReport:
+        """The report that `asdict` and JSON have made a tree of."""
+        interfaces = tuple(
+            Interface(each["name"], tuple(each["addresses"]), each["has_default"])
+            for each in data["interfaces"]
+        )
+        return cls(**{**data, "interfaces": interfaces, "mounts": tuple(data["mounts"])})
+
+
+@dataclass(frozen=True, slots=True)
+class NewNode:
+    """A node as it was named: a private address, and a name unless the host's own is to be used."""
+
+    address: str
+    name: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Answers:
+    """What an administrator decides. interfaces: for the public addresses; empty: those that fit.
+
+    lock: "" for none. quorum: "" for the usual one. pause_tolerance_s: None to leave it out of the file.
+    """
+
+    addresses: tuple[str, ...] = ()
+    interfaces: tuple[str, ...] = ()
+    lock: str = ""
+    quorum: str = ""
+    pause_tolerance_s: int | None = None
+    storage_driver: str = ""
+
+
+# -- proposals ----------------------------------------------------------------------------------------
+
+
+def private_addresses(report: HostReport) -> list[str]:
+    """Addresses of a host that may be its private one, the likeliest first.
+
+    A private network usually has no way out, and addresses that the internet does not know.
+    """
+    found = [(each, one.ip) for each in report.interfaces for one in each.networks()]
+    found.sort(key=lambda pair: (pair[0].has_default, not pair[1].is_private, pair[1].version))
+    return [str(address) for _interface, address in found]
+
+
+def neighbours(hosts: str, report: HostReport, own: str) -> list[str]:
+    """Names in the text of /etc/hosts whose addresses are in this host's private network."""
+    network = next(
+        (one.network for each in report.interfaces for one in each.networks() if str(one.ip) == own), None
+    )
+    found: dict[str, str] = {}
+    for line in hosts.splitlines():
+        words = line.partition("#")[0].split()
+        address = parse_address(words[0]) if len(words) > 1 else None
+        if network is not None and address not in (None, own) and ip_address(address or "") in network:
+            found.setdefault(str(address), words[1])
+    return list(found.values())
+
+
+def shared_lock(reports: Iterable[HostReport]) -> str:
+    """A lock file on a cluster file system that all hosts have mounted at the same place, "" without one."""
+    mounts = [report.mounts for report in reports]
+    common = [place for place in mounts[0] if all(place in each for each in mounts)]
+    return f"{common[0].rstrip('/')}/{LOCK}" if common else ""
+
+
+def missing_mounts(reports: Mapping[str, HostReport]) -> Iterator[str]:
+    """A text for each cluster file system that only some hosts have mounted."""
+    places = dict.fromkeys(place for report in reports.values() for place in report.mounts)
+    for place in places:
+        without = [name for name, report in reports.items() if place not in report.mounts]
+        if without:
+            yield f"'{place}' is not mounted on {', '.join(without)}, but on the other hosts"
+
+
+# -- the cluster file ------------------------------------------------------------------------------------
+
+
+def without_place(problem: str) -> str:
+    """A problem of the cluster file without its line: the administrator has not seen the file yet."""
+    return re.sub(rf"^(cannot \w+ the [\w ]+: )?{SOURCE}:\d+: ", "", problem)
+
+
+def parse_node(text: str, resolved: str) -> NewNode:
+    """Parse NAME=ADDRESS, ADDRESS or NAME. Raises ConfigError.
+
+    resolved: The address of a name without one, "" if it is not known.
+    """
+    name, equals, given = text.rpartition("=")
+    address = parse_address(given)
+    if address is None and resolved:
+        return NewNode(resolved, given)
+    if address is None:
+        why = (
+            why_not_an_address(given)
+            if equals or not _LETTER.search(given) or ":" in given
+            else f"no address is known for this name; write {given}=ADDRESS"
+        )
+        raise ConfigError(f"cannot use node '{text}': {why}")
+    return NewNode(address, name)
+
+
+def cluster_file(
+    nodes: Sequence[NewNode], reports: Sequence[HostReport], answers: Answers, settings: Sequence[Given] = ()
+) -> ClusterFile:
+    """The cluster file for these nodes, with their hosts' reports in the same order. Raises ConfigError."""
+    for words in ([node.address for node in nodes], [node.name for node in nodes if node.name]):
+        if twice := next((word for word in words if words.count(word) > 1), ""):
+            raise ConfigError(f"cannot use '{twice}' for two nodes: each has its own name and address")
+    names = [node.name or report.name for node, report in zip(nodes, reports, strict=True)]
+    members = tuple(
+        # Two hosts may call themselves by the same name. Such nodes have no name.
+        ClusterNode(number, node.address, name if node.name or names.count(name) == 1 else "")
+        for number, (node, name) in enumerate(zip(nodes, names, strict=True))
+    )
+    top = (
+        ("cluster lock", answers.lock),
+        ("quorum", answers.quorum),
+        ("storage driver", answers.storage_driver),
+    )
+    return ClusterFile(
+        SOURCE,
+        members,
+        tuple(_public_addresses(members, reports, answers)),
+        (*(Given("cluster", option, text) for option, text in top if text), *settings),
+        tunables=()
+        if answers.pause_tolerance_s is None
+        else (("PauseTolerance", answers.pause_tolerance_s),),
+    )
+
+
+def _public_addresses(
+    nodes: Sequence[ClusterNode], reports: Sequence[HostReport], answers: Answers
+) -> Iterator[ClusterAddress]:
+    private = {node.address for node in nodes}
+    for text in answers.addresses:
+        address, prefix = _with_prefix(text, reports)
+        by_interfaces: dict[tuple[str, ...], list[int]] = {}
+        for node, report in zip(nodes, reports, strict=True):
+            interfaces = answers.interfaces or fitting(report, address, private)
+            if not interfaces:
+                known = ", ".join(each.name for each in report.interfaces)
+                raise ConfigError(
+                    f"cannot choose an interface for '{address}': {node.name or node.address} has none in "
+                    f"its network; name one of {known} with --interface"
+                )
+            by_interfaces.setdefault(interfaces, []).append(node.number)
+        for interfaces, numbers in by_interfaces.items():
+            members = None if len(by_interfaces) == 1 else frozenset(numbers)
+            yield ClusterAddress(address, prefix, interfaces, members)
+
+
+def fitting(report: HostReport, address: str, private: Iterable[str] = ()) -> tuple[str, ...]:
+    """The interface of a host that has an address in the network of a public address; empty without one.
+
+    If there are several, one without a private address is used: clients should not use that network.
+    """
+    wanted = ip_address(address.partition("/")[0])
+    found = [
+        (str(one.ip) in private, each.name)
+        for each in report.interfaces
+        for one in each.networks()
+        if one.ip.version == wanted.version and wanted in one.network
+    ]
+    return (min(found, key=lambda pair: pair[0])[1],) if found else ()
+
+
+def _with_prefix(text: str, reports: Iterable[HostReport]) -> tuple[str, int]:
+    """A public address and its prefix length, if necessary that of the hosts' network. Raises ConfigError."""
+    address = parse_address(text)
+    if address is not None:
+        for report in reports:
+            for each in report.interfaces:
+                for one in each.networks():
+                    if ip_address(address) in one.network:
+                        return address, one.network.prefixlen
+    parsed = parse_address_with_prefix(text)
+    if isinstance(parsed, str):
+        raise ConfigError(f"cannot use public address '{text}': {parsed}")
+    return parsed

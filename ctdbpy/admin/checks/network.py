@@ -1,0 +1,280 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Why nodes do not hear each other: the port that cannot be reached, and the firewall rule that blocks it."""
+
+from __future__ import annotations
+
+import errno
+import json
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Any, Final
+
+from ctdbpy.errors import HostError
+
+#: Ample: a node in the same rack answers a thousand times faster.
+PROBE_S: Final = 2.0
+_NFT_S: Final = 10.0
+#: The daemon's own table. It blocks the traffic of addresses that this host must not use any more.
+OWN_TABLE: Final = "ctdbpy"
+#: Firewall managers, and the command of each that opens a port. Rules that a manager has made must be changed
+#: with that command, not with nft. The names of their tables or chains contain the manager's name.
+_MANAGERS: Final = {
+    "firewalld": "firewall-cmd --permanent --add-port={port}/tcp --add-port={port}/udp",
+    "ufw": "ufw allow {port}",
+}
+_FAMILIES: Final = ("ip", "ip6", "inet")
+
+
+def unreachable(own: str, address: str, port: int) -> str:
+    """Try to connect to a node's port, and explain the result."""
+    try:
+        with socket.create_connection((address, port), PROBE_S, source_address=(own, 0)):
+            return (
+                f"TCP port {port} of {address} can be reached from here, so a daemon is there; "
+                "it hangs, or refuses this node: run 'ctdbctl config check' there too"
+            )
+    except TimeoutError:
+        return (
+            f"TCP port {port} of {address} does not answer within {PROBE_S:g} s: the host is off, or a "
+            "firewall there or on the way drops it; run 'ctdbctl config check' there, it names the rule"
+        )
+    except ConnectionRefusedError:
+        return (
+            f"TCP port {port} of {address} is refused: no daemon runs there, "
+            "or a firewall there rejects it; start ctdbpyd, or run 'ctdbctl config check' there"
+        )
+    except OSError as wrong:
+        if wrong.errno in (errno.EHOSTUNREACH, errno.ENETUNREACH):
+            return (
+                f"{address} cannot be reached: {wrong.strerror}; is the host on, is the private network up?"
+            )
+        return f"TCP port {port} of {address} cannot be reached: {wrong.strerror or wrong}"
+
+
+def interface_of(address: str) -> str:
+    """The interface of this host that has the address; "" if none has it, or the kernel cannot be asked."""
+    # Imported here because most commands do not need the kernel's list of addresses.
+    from ctdbpy.host.ip.addresses import HostAddresses
+    from ctdbpy.host.ip.announcements import bytes_of
+
+    try:
+        with closing(HostAddresses(lambda _text: None)) as host:
+            sight = host.look()
+    except HostError:
+        return ""
+    for standing in sight.addresses.get(bytes_of(address), ()):
+        if standing.index in sight.links:
+            return sight.links[standing.index].name
+    return ""
+
+
+def firewall_problems(port: int, interface: str = "", protocols: Sequence[str] = ("tcp", "udp")) -> list[str]:
+    """Find rules of this host's packet filter that keep other nodes from the port.
+
+    interface: Where packets of other nodes arrive, "" if that is not known.
+
+    nft lists the rules, including those of iptables. Without nft nothing is found. Raises HostError if nft
+    fails, or if its output is not understood.
+    """
+    program = shutil.which("nft")
+    if program is None:
+        return []
+    try:
+        # Ask for each table alone: nft 1.0.6 (Debian 12) corrupts its heap if it lists some tables with
+        # others.
+        tables = [each["table"] for each in _nft(program, "tables") if "table" in each]
+        ruleset = [
+            each
+            for table in tables
+            if table["name"] != OWN_TABLE and table["family"] in _FAMILIES
+            for each in _nft(program, "table", table["family"], table["name"])
+        ]
+        return [
+            f"the firewall of this host keeps other nodes from {protocol.upper()} port {port}: {blocked}"
+            for protocol in protocols
+            for blocked in blocking_rules(ruleset, Packet(protocol, port, interface))
+        ]
+    except (KeyError, TypeError, ValueError, AttributeError) as wrong:
+        raise HostError(
+            f"cannot look at the firewall: 'nft' lists it in a form that is not known: {wrong}"
+        ) from wrong
+
+
+def _nft(program: str, *what: str) -> list[Mapping[str, Any]]:
+    try:
+        done = subprocess.run(
+            [program, "-j", "list", *what], capture_output=True, timeout=_NFT_S, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired) as wrong:
+        raise HostError(f"cannot look at the firewall: {wrong}") from wrong
+    if done.returncode != 0:
+        said = done.stderr.decode(errors="replace").strip()
+        raise HostError(f"cannot look at the firewall: 'nft' ended with status {done.returncode}: {said}")
+    listed: list[Mapping[str, Any]] = json.loads(done.stdout)["nftables"]
+    return listed
+
+
+# -- the packet filter ----------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class _Rule:
+    handle: int
+    expressions: tuple[Mapping[str, Any], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _Chain:
+    family: str
+    table: str
+    name: str
+    policy: str
+    is_input: bool
+    rules: list[_Rule]
+
+    def __str__(self) -> str:
+        return f"'{self.family} {self.table} {self.name}'"
+
+
+@dataclass(frozen=True, slots=True)
+class Packet:
+    """The first packet of a new connection from another node. `interface` is "" if it is not known."""
+
+    protocol: str
+    port: int
+    interface: str = ""
+
+
+class _Chains(dict[tuple[str, str, str], _Chain]):
+    """All chains by family, table and name."""
+
+
+def blocking_rules(ruleset: list[Mapping[str, Any]], packet: Packet) -> Iterator[str]:
+    """For each chain of incoming packets: the rule that blocks the packet, and a command that opens the port.
+
+    A rule may have conditions that are not known here, such as a source address or a set. If such a rule
+    accepts, it counts as one that lets nodes in. If it drops, it counts as one for other hosts.
+    """
+    chains = _Chains()
+    for each in ruleset:
+        if (chain := each.get("chain")) is not None:
+            key = (chain["family"], chain["table"], chain["name"])
+            is_input = chain.get("hook") == "input" and chain["family"] in _FAMILIES
+            chains[key] = _Chain(*key, chain.get("policy", "accept"), is_input, [])
+        elif (rule := each.get("rule")) is not None:
+            key = (rule["family"], rule["table"], rule["chain"])
+            chains[key].rules.append(_Rule(rule["handle"], tuple(rule["expr"])))
+    for chain in chains.values():
+        if not chain.is_input:
+            continue
+        verdict = _walk(chains, chain, packet, depth=0)
+        if verdict is None and chain.policy == "drop":
+            verdict = f"the policy of chain {chain} is drop, and no rule accepts it"
+        if verdict:
+            yield f"{verdict}; open it with '{_opening(chain, packet.protocol, packet.port)}'"
+
+
+def _walk(chains: _Chains, chain: _Chain, packet: Packet, depth: int) -> str | None:
+    """What a chain does with a packet: "" if it accepts it, the reason if it blocks it, None if neither."""
+    if depth > len(chains):
+        return None
+    for rule in chain.rules:
+        matches: bool | None = True
+        for expression in rule.expressions:
+            if "match" in expression:
+                one = _match(expression["match"], packet)
+                matches = False if one is False or matches is False else (one and matches)
+            if matches is False:
+                break
+            for word, deed in (("drop", "drops"), ("reject", "rejects")):
+                if word in expression and matches:
+                    return f"rule {rule.handle} of chain {chain} {deed} it"
+            if "accept" in expression:
+                return ""
+            for word in ("jump", "goto"):
+                if word in expression:
+                    key = (chain.family, chain.table, expression[word]["target"])
+                    verdict = _walk(chains, chains[key], packet, depth + 1)
+                    if verdict == "" or (verdict and matches):
+                        return verdict
+            if "return" in expression and matches:
+                return None
+    return None
+
+
+def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
+    """Whether the packet matches. None if that depends on something not known here."""
+    left, right = match["left"], match["right"]
+    if not isinstance(left, Mapping):
+        return None
+    if (payload := left.get("payload")) is not None and "protocol" in payload:
+        if payload["protocol"] in ("tcp", "udp", "th"):
+            if payload["protocol"] not in (packet.protocol, "th"):
+                return False
+            fits = _has(right, packet.port) if payload["field"] == "dport" else None
+        elif payload.get("field") in ("protocol", "nexthdr"):
+            fits = _has(right, packet.protocol)
+        else:
+            fits = None
+    elif (meta := left.get("meta")) is not None and meta["key"] == "l4proto":
+        fits = _has(right, packet.protocol)
+    elif (meta := left.get("meta")) is not None and meta["key"] in ("iif", "iifname"):
+        fits = _comes_by(right, packet.interface)
+    elif (ct := left.get("ct")) is not None and ct["key"] == "state":
+        fits = _has(right, "new")
+    else:
+        fits = None
+    if fits is None:
+        return None
+    return not fits if match.get("op") == "!=" else fits
+
+
+def _comes_by(right: Any, interface: str) -> bool | None:
+    """Whether the packet comes by an interface that a rule names, perhaps as "eth*"."""
+    if right == "lo":
+        return False  # Nodes do not talk over the loopback.
+    if not interface:
+        return None
+    if isinstance(right, str) and right.endswith("*"):
+        return interface.startswith(right[:-1])
+    return _has(right, interface)
+
+
+def _has(right: Any, wanted: int | str) -> bool | None:
+    """Whether a value, list, range or set contains `wanted`. None for a named set: its content is unknown."""
+    if isinstance(right, Mapping):
+        if "range" in right:
+            low, high = right["range"]
+            return low <= wanted <= high if isinstance(low, int) and isinstance(wanted, int) else None
+        if "set" in right:
+            return _has(right["set"], wanted)
+        return None
+    if isinstance(right, list):
+        found = [_has(each, wanted) for each in right]
+        return True if True in found else (None if None in found else False)
+    if isinstance(right, str) and right.startswith("@"):
+        return None
+    return bool(right == wanted)
+
+
+def _opening(chain: _Chain, protocol: str, port: int) -> str:
+    for manager, command in _MANAGERS.items():
+        if chain.table == manager or chain.name.startswith(f"{manager}-") or _has_rules_of(chain, manager):
+            return command.format(port=port)
+    return f"nft insert rule {chain.family} {chain.table} {chain.name} {protocol} dport {port} accept"
+
+
+def _has_rules_of(chain: _Chain, manager: str) -> bool:
+    """Whether the chain jumps to chains of this manager, as iptables' chains do to those of ufw."""
+    targets = (
+        expression[word]["target"]
+        for rule in chain.rules
+        for expression in rule.expressions
+        for word in ("jump", "goto")
+        if word in expression
+    )
+    return any(target.startswith(f"{manager}-") for target in targets)

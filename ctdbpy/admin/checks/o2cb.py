@@ -1,0 +1,173 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What an administrator of OCFS2 should know, and what its own tools do not say."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.admin.checks.network import firewall_problems, interface_of
+from ctdbpy.admin.configuration.comparison import Finding, error, warning
+from ctdbpy.admin.qualify.actions.multipath import Wait, shared_disks, waits
+from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.schema.mounts import mounts_of
+from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.services import o2cb
+from ctdbpy.config.services.o2cb import StackCluster
+from ctdbpy.errors import ConfigError, HostError
+
+_KERNEL: Final = Path("/proc/sys/kernel")
+_FSTAB: Final = Path("/etc/fstab")
+_FOR_EVER: Final = float("inf")
+_REPAIR: Final = "'ctdbctl o2cb configure' mends it"
+
+
+def threshold_notes(threshold: int, disks: Iterable[Wait]) -> Iterator[str]:
+    """Disks that may be silent for longer than this threshold allows."""
+    limit_s = o2cb.limit_s(threshold)
+    for disk in disks:
+        if disk.covered_s >= limit_s:
+            yield (
+                f"disk {disk.disk} may be silent for {disk.covered_s:g} s while a path is repaired "
+                f"({disk.parts}), but this host resets itself after {limit_s} s: choose a heartbeat dead "
+                f"threshold of at least {o2cb.threshold_for(disk.covered_s)}, or shorten the times of iSCSI "
+                "and multipath"
+            )
+        if disk.queue_s == _FOR_EVER:
+            yield (
+                f"disk {disk.disk} never reports that its last path is lost (queue_if_no_path, or a "
+                f"replacement_timeout below 0): this host then resets itself after {limit_s} s"
+            )
+
+
+def link_note(count: int) -> str:
+    """What a broken link between two nodes does, "" if there is one node only."""
+    if count < 2:
+        return ""
+    if count == 2:
+        return "if the link between the two nodes breaks, the one with the higher number resets itself"
+    return (
+        f"if only the link between two of the {count} nodes breaks, both still reach enough others: no node "
+        "resets itself, and file operations on all nodes hang until the link is back or one of the two is "
+        "switched off. Give OCFS2 a bonded link; 'ctdbctl why' names a broken one"
+    )
+
+
+def panic_notes(kernel: Path = _KERNEL) -> Iterator[str]:
+    """A node that stops with a kernel panic has to start again by itself."""
+    wanted = {
+        "panic": ("after a panic this host stays down", 30),
+        "panic_on_oops": ("after an oops it hangs on", 1),
+    }
+    missing = {}
+    for name, (why, value) in wanted.items():
+        try:
+            if int((kernel / name).read_text()) == 0:
+                missing[f"kernel.{name} = {value}"] = why
+        except (OSError, ValueError):
+            continue
+    if missing:
+        lines = " and ".join(f"'{line}'" for line in missing)
+        yield f"{', and '.join(missing.values())}: write {lines} to /etc/sysctl.d/ocfs2.conf"
+
+
+def port_notes(cluster: StackCluster) -> Iterator[str]:
+    """Rules of this host's firewall that keep the other nodes of OCFS2 from it."""
+    own = own_node(cluster)
+    if own is not None:
+        yield from firewall_problems(own.port, interface_of(own.address), ("tcp",))
+
+
+def own_node(cluster: StackCluster) -> o2cb.StackNode | None:
+    """The node that this host is, by its name."""
+    host = socket.gethostname()
+    return next((node for node in cluster.nodes if node.is_host(host)), None)
+
+
+def devices() -> list[str]:
+    """Devices with an OCFS2 file system that is mounted, or that /etc/fstab mounts."""
+    found = {mount.source for mount in mounts_of("ocfs2")}
+    try:
+        lines = _FSTAB.read_text(errors="replace").splitlines()
+    except OSError:
+        lines = []
+    for words in (line.split() for line in lines if not line.lstrip().startswith("#")):
+        if len(words) > 2 and words[2] == "ocfs2":
+            tag, equals, value = words[0].partition("=")
+            place = f"/dev/disk/by-{tag.lower()}/{value.strip(chr(34))}" if equals else words[0]
+            found.add(os.path.realpath(place))
+    return sorted(found)
+
+
+# -- for `config check` -------------------------------------------------------------------------------
+
+
+def check_ocfs2(nodes: Iterable[NodeAddress]) -> Iterator[Finding]:
+    """Check o2cb's files, if this host uses OCFS2 with it. nodes: those of the daemon's cluster."""
+    path = o2cb.settings_file()
+    try:
+        settings = o2cb.read_settings(path)
+    except ConfigError as wrong:
+        yield error(str(wrong))
+        return
+    on_boot = settings[o2cb.ENABLED] == "true"
+    if not on_boot and not devices():
+        return
+    if settings[o2cb.STACK] != o2cb.OWN_STACK:
+        return  # The other cluster manager knows the nodes.
+    if not on_boot:
+        yield warning(
+            f"{path}: {o2cb.ENABLED} is not 'true': OCFS2 cannot be mounted after a restart; {_REPAIR}"
+        )
+    yield from _numbers(path, settings)
+    try:
+        clusters = {each.name: each for each in o2cb.read_clusters()}
+    except ConfigError as wrong:
+        yield from (error(line) for line in str(wrong).splitlines())
+        return
+    name = settings[o2cb.CLUSTER]
+    if name not in clusters:
+        what = f"cluster '{name}'" if name else f"no cluster ({o2cb.CLUSTER} is empty)"
+        yield error(
+            f"{path}: the host brings {what} online, and {o2cb.CLUSTERS} does not define it; {_REPAIR}"
+        )
+        return
+    yield from _cluster(clusters[name], [each for each in nodes if not each.deleted])
+
+
+def _numbers(path: Path, settings: o2cb.Settings) -> Iterator[Finding]:
+    yield from (error(f"{path}: {text}") for text in o2cb.number_mistakes(settings))
+    mounted = [os.stat(mount.place).st_dev for mount in mounts_of("ocfs2")]
+    disks = waits(mounted) if mounted else shared_disks()
+    threshold = o2cb.number_of(settings, o2cb.NUMBERS[0])
+    yield from (warning(f"OCFS2: {text}") for text in threshold_notes(threshold, disks))
+    yield from (warning(f"OCFS2: {text}") for text in panic_notes())
+
+
+def _cluster(cluster: StackCluster, nodes: list[NodeAddress]) -> Iterator[Finding]:
+    yield from (error(f"{o2cb.CLUSTERS}:{text}") for text in o2cb.cluster_slips(cluster))
+    own = own_node(cluster)
+    where = f"{o2cb.CLUSTERS}:{own.line if own else cluster.line}"
+    if own is None:
+        yield error(
+            f"{where}: no node has the name of this host, '{socket.gethostname().partition('.')[0]}': it "
+            "cannot mount OCFS2"
+        )
+    elif not host_has(own.address):
+        yield error(
+            f"{where}: node '{own.name}' has the address {own.address}, which this host does not have"
+        )
+    known = {each.name.lower() for each in cluster.nodes} | {each.address for each in cluster.nodes}
+    for node in nodes:
+        if node.address not in known and node.name.lower() not in known:
+            title = f"node {node.pnn} ({node.name or node.address})"
+            yield warning(
+                f"{where}: {title} of this cluster is no node of OCFS2: it cannot mount the file system"
+            )
+    try:
+        yield from (error(f"OCFS2: {text}") for text in port_notes(cluster))
+    except HostError as wrong:
+        yield warning(str(wrong))

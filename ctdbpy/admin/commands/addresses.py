@@ -1,0 +1,277 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Public addresses: which node serves them, on which interfaces they can be, and orders that move them."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from ctdbpy.admin.commands.answers import Answer, Done, known
+from ctdbpy.admin.commands.targets import PATIENCE_S, target
+from ctdbpy.client import addresses
+from ctdbpy.client.connection import Refused
+from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.structures import AddrInfo, Connection, IfaceList, PublicIpInfo, SockAddr, TickleList
+
+
+@dataclass(frozen=True, slots=True)
+class Address(Answer):
+    """A public address and the node that serves it, None for none.
+
+    confirmed: The node itself says that it serves it. Otherwise this is what the asked node believes.
+    """
+
+    address: str
+    node: int | None
+    name: str | None = None
+    node_state: str | None = None
+    confirmed: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class AddressList(Answer):
+    """All public addresses, IPv4 first, each by number."""
+
+    addresses: tuple[Address, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class AddressInterface(Answer):
+    """An interface that may carry an address. link: `up` or `down`."""
+
+    interface: str
+    link: str
+    addresses_there: int
+    has_it: bool
+
+
+@dataclass(frozen=True, slots=True)
+class AddressInfo(Answer):
+    """What the node `asked` knows about an address."""
+
+    asked: int
+    address: str
+    node: int | None
+    interfaces: tuple[AddressInterface, ...]
+    name: str | None = None
+    asked_name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Interface(Answer):
+    """An interface for public addresses, and how many are on it. link: `up` or `down`."""
+
+    interface: str
+    link: str
+    addresses: int
+
+
+@dataclass(frozen=True, slots=True)
+class Interfaces(Answer):
+    """The interfaces of a node."""
+
+    node: int
+    interfaces: tuple[Interface, ...]
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ClientConnection(Answer):
+    """A client's TCP connection to a public address."""
+
+    client: str
+    client_port: int
+    address: str
+    port: int
+
+
+@dataclass(frozen=True, slots=True)
+class Connections(Answer):
+    """The clients that the next node of an address has to wake."""
+
+    address: str
+    count: int
+    connections: tuple[ClientConnection, ...]
+
+
+def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
+    """All public addresses and their nodes. node: Only what this node knows about them."""
+    connection = cluster.connection
+    if node is not None:
+        ips = addresses.addresses_of(connection, target(connection, node))
+        return AddressList(tuple(Address(each.address.host, known(each.pnn)) for each in ips))
+    entries = cluster.nodes()
+    found = addresses.all_addresses(connection, active(entries), PATIENCE_S)
+    believed = {each.address: each.pnn for each in addresses.addresses_of(connection, connection.pnn)}
+    flags = {each.pnn: each.flags for each in entries}
+    answers = []
+    for each in found:
+        # If no answer says where an address is, tell where this node believes it is.
+        pnn = each.pnn if each.pnn != UNKNOWN_PNN else believed.get(each.address, UNKNOWN_PNN)
+        state = flag_names(NodeFlag(flags[pnn])) if pnn in flags else None
+        answers.append(
+            Address(each.address.host, known(pnn), node_state=state, confirmed=each.pnn != UNKNOWN_PNN)
+        )
+    return AddressList(tuple(answers))
+
+
+def info(cluster: Cluster, *, address: str, node: int | None = None) -> AddressInfo:
+    """What a node knows about an address: its node, and the interfaces it may be on."""
+    number = target(cluster.connection, node)
+    wanted = addresses.parse_address(address)
+    try:
+        found: PublicIpInfo = cluster.connection.ask(Control.GET_PUBLIC_IP_INFO, wanted, destnode=number)
+    except Refused:
+        raise ClientError(f"cannot find {address}: node {number} does not know it") from None
+    interfaces = (
+        AddressInterface(
+            each.name, "up" if each.link_state else "down", each.references, index == found.active_idx
+        )
+        for index, each in enumerate(found.ifaces)
+    )
+    return AddressInfo(number, found.ip.address.host, known(found.ip.pnn), tuple(interfaces))
+
+
+def interfaces(cluster: Cluster, *, node: int | None = None) -> Interfaces:
+    """The interfaces for public addresses."""
+    number = target(cluster.connection, node)
+    found: IfaceList = cluster.connection.ask(Control.GET_IFACES, destnode=number)
+    answers = (
+        Interface(each.name, "up" if each.link_state else "down", each.references) for each in found.ifaces
+    )
+    return Interfaces(number, tuple(answers))
+
+
+def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | None = None) -> Connections:
+    """Clients' connections to an address. The next node that serves it has to wake them."""
+    wanted = SockAddr(addresses.parse_address(address).host, port)
+    number = target(cluster.connection, node)
+    found: TickleList = cluster.connection.ask(Control.GET_TCP_TICKLE_LIST, wanted, destnode=number)
+    answers = tuple(
+        ClientConnection(each.src.host, each.src.port, each.dst.host, each.dst.port)
+        for each in found.connections
+    )
+    return Connections(found.address.host, len(answers), answers)
+
+
+# -- changes ------------------------------------------------------------------------------------------
+
+
+def move(cluster: Cluster, *, address: str, node: int) -> Done:
+    """Move an address to a node; a later distribution may move it again."""
+    number = target(cluster.connection, node)
+    wanted = addresses.parse_address(address)
+    if all(each.address != wanted for each in addresses.addresses_of(cluster.connection, number)):
+        raise ClientError(
+            f"cannot move {wanted} to node {number}: it is not among the public addresses of that node"
+        )
+    try:
+        addresses.keep_trying(
+            cluster.connection,
+            lambda: addresses.move(cluster, wanted, number),
+            lambda error: cluster.progress(f"it can be moved: {error}"),
+        )
+    except ClientError:
+        # Perhaps no node has the address now. Distribute the addresses again.
+        with suppress(ClientError):
+            cluster.take_over()
+        raise
+    return Done(f"{wanted} is on node {number}", number, address=wanted.host)
+
+
+def add(
+    cluster: Cluster, *, network: str, interface: str, node: int | None = None, wait: bool = True
+) -> Done:
+    """Add an address (`network`: ADDRESS/BITS) to a node until its daemon ends, and distribute addresses."""
+    number = target(cluster.connection, node)
+    address, bits = addresses.parse_network(network)
+    if not addresses.add(cluster.connection, number, address, bits, interface):
+        return Done(f"node {number} has {address} already", number)
+    if wait:
+        cluster.take_over()
+    return Done(f"{address} is added to node {number}", number)
+
+
+def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: bool = True) -> Done:
+    """Delete an address from a node until its daemon ends, and distribute addresses."""
+    wanted = addresses.parse_address(address)
+    number = target(cluster.connection, node)
+    if not addresses.delete(cluster.connection, number, wanted):
+        raise ClientError(f"cannot delete {wanted}: node {number} does not know it")
+    if wait:
+        cluster.take_over()
+    return Done(f"{wanted} is deleted from node {number}", number)
+
+
+def reload(cluster: Cluster, *, nodes: tuple[int, ...] = ()) -> Done:
+    """Have nodes (all by default) read their public addresses again, and distribute the addresses."""
+    takes_part = active(cluster.nodes())
+    for pnn in nodes:
+        if target(cluster.connection, pnn) not in takes_part:
+            raise ClientError(f"cannot reload the addresses of node {pnn}: it is not active")
+    addresses.reload(cluster, nodes or takes_part)
+    return Done("the public addresses are loaded again and distributed")
+
+
+def distribute(cluster: Cluster) -> Done:
+    """Distribute the public addresses anew, and wait until that is done."""
+    cluster.take_over()
+    return Done("the public addresses are distributed")
+
+
+def link_state(cluster: Cluster, *, interface: str, state: str, node: int | None = None) -> Done:
+    """Mark an interface as `up` or `down`, until an event script reports its state."""
+    if state not in ("up", "down"):
+        raise ClientError(f"cannot mark interface '{interface}' as '{state}': there are up and down")
+    number = target(cluster.connection, node)
+    found: IfaceList = cluster.connection.ask(Control.GET_IFACES, destnode=number)
+    for each in found.ifaces:
+        if each.name == interface:
+            wanted = replace(each, link_state=int(state == "up"), references=0)
+            cluster.connection.ask(Control.SET_IFACE_LINK_STATE, wanted, destnode=number)
+            return Done(f"interface {interface} of node {number} counts as {state}", number)
+    known = ", ".join(each.name for each in found.ifaces) or "none"
+    raise ClientError(f"cannot find interface '{interface}' on node {number}: there are {known}")
+
+
+def announce(cluster: Cluster, *, address: str, interface: str, node: int | None = None) -> Done:
+    """Tell the network that an address is at this interface (gratuitous ARP)."""
+    number = target(cluster.connection, node)
+    wanted = AddrInfo(addresses.parse_address(address), 0, interface)
+    cluster.connection.ask(Control.SEND_GRATUITOUS_ARP, wanted, destnode=number)
+    return Done(f"node {number} announces {wanted.address} on {interface}", number)
+
+
+def connection_add(
+    cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
+) -> Done:
+    """Add connections that the next node of their address has to wake."""
+    return _note(cluster, connections, node, Control.TCP_ADD_DELAYED_UPDATE, "added to")
+
+
+def connection_delete(
+    cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
+) -> Done:
+    """Delete connections that the next node of their address has to wake."""
+    return _note(cluster, connections, node, Control.TCP_REMOVE, "deleted from")
+
+
+def _note(
+    cluster: Cluster, given: tuple[ClientConnection, ...], node: int | None, opcode: Control, verb: str
+) -> Done:
+    number = target(cluster.connection, node)
+    # The daemon ignores connections to other addresses without an error.
+    public = {each.address for each in addresses.addresses_of(cluster.connection, number)}
+    pairs = []
+    for each in given:
+        client, address = addresses.parse_address(each.client), addresses.parse_address(each.address)
+        if address not in public:
+            raise ClientError(f"cannot use {address.host}: it is not a public address of node {number}")
+        pairs.append(Connection(replace(client, port=each.client_port), replace(address, port=each.port)))
+    for pair in pairs:
+        cluster.connection.ask(opcode, pair, destnode=number)
+    count = "1 connection is" if len(pairs) == 1 else f"{len(pairs)} connections are"
+    return Done(f"{count} {verb} those of node {number}")

@@ -1,0 +1,223 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""How busy the cluster is: counters of the nodes, and the records that move most."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, fields, is_dataclass
+from typing import Any, Final
+
+from ctdbpy.admin.commands.answers import Answer, Done, moment
+from ctdbpy.admin.commands.targets import PATIENCE_S, target
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.nodes import Timeval
+from ctdbpy.wire.statistics import DbStatistics, HotKey, LatencyCounter, Statistics
+from ctdbpy.wire.structures import StatisticsList
+
+_HOT_MAX: Final = 8
+
+
+@dataclass(frozen=True, slots=True)
+class Counters(Answer):
+    """What a node's daemon counts. Those without a unit count from its start, or from a reset.
+
+    migrations: Records that came to the node. clients, pending_calls, waiting_locks: At this moment.
+    call_seconds_max: The longest wait for a record since the start.
+    """
+
+    node: int
+    total_calls: int
+    migrations: int
+    num_recoveries: int
+    node_packets_recv: int
+    client_packets_recv: int
+    clients: int
+    pending_calls: int
+    waiting_locks: int
+    call_seconds_max: float
+    call_seconds_total: float
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class HotRecord(Answer):
+    """A record that moves often. key: In hexadecimal digits. hops: Its most moves within a second."""
+
+    database: str
+    key: str
+    hops: int
+
+
+@dataclass(frozen=True, slots=True)
+class Activity(Answer):
+    """The counters of the nodes that answer at once, and the hottest records of the asked one.
+
+    Two answers give speeds: a difference of counters, divided by that of `monotonic_s`.
+    """
+
+    at: str
+    monotonic_s: float
+    nodes: tuple[Counters, ...]
+    hot_records: tuple[HotRecord, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Interval(Answer):
+    """Counters of one interval of a node's history."""
+
+    seconds: float
+    total_calls: int
+    client_packets_recv: int
+    node_packets_recv: int
+    max_hop_count: int
+    num_recoveries: int
+    call_seconds_max: float
+
+
+@dataclass(frozen=True, slots=True)
+class CountersHistory(Answer):
+    """The last intervals of a node, the newest first."""
+
+    node: int
+    intervals: tuple[Interval, ...]
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Latency(Answer):
+    """How often something was timed, and how many seconds it took."""
+
+    count: int
+    min: float
+    average: float
+    max: float
+
+
+@dataclass(frozen=True, slots=True)
+class Counter(Answer):
+    """A counter by upstream's name, in a group as `group.counter`. One of the other fields is set."""
+
+    counter: str
+    value: int | None = None
+    wall_s: float | None = None
+    latency: Latency | None = None
+    buckets: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Counted(Answer):
+    """All that a node has counted, for itself or for one database."""
+
+    node: int
+    counters: tuple[Counter, ...]
+    hot_records: tuple[HotRecord, ...] = ()
+    name: str | None = None
+
+
+def statistics(cluster: Cluster, *, node: int | None = None) -> Counted:
+    """All that a node's daemon has counted."""
+    number = target(cluster.connection, node)
+    return Counted(number, tuple(counters_of(cluster.connection.ask(Control.STATISTICS, destnode=number))))
+
+
+def statistics_reset(cluster: Cluster, *, node: int | None = None) -> Done:
+    """Reset a node's counters, including hot keys."""
+    number = target(cluster.connection, node)
+    cluster.connection.ask(Control.STATISTICS_RESET, destnode=number)
+    return Done(f"the counters of node {number} are reset", number)
+
+
+def counters_of(structure: Any, prefix: str = "") -> Iterator[Counter]:
+    """The counters in a daemon's statistics, without the hot keys."""
+    for field in fields(structure):
+        name, each = f"{prefix}{field.name}", getattr(structure, field.name)
+        match each:
+            case Timeval():
+                yield Counter(name, wall_s=each.time_s)
+            case LatencyCounter():
+                average = each.total / each.num if each.num else 0.0
+                yield Counter(name, latency=Latency(each.num, each.min, average, each.max))
+            case tuple():
+                if name != "hot_keys":
+                    yield Counter(name, buckets=each)
+            case _ if is_dataclass(each):
+                yield from counters_of(each, f"{name}.")
+            case _:
+                yield Counter(name, each)
+
+
+def activity(cluster: Cluster) -> Activity:
+    """How busy the nodes are, and which records move most."""
+    connection = cluster.connection
+    replies = connection.controls(Control.STATISTICS, nodes=connected(cluster.nodes()), timeout_s=PATIENCE_S)
+    counted: Mapping[int, Statistics] = {
+        pnn: decode_reply(Control.STATISTICS, reply.data)
+        for pnn, reply in sorted(replies.items())
+        if reply.status == 0
+    }
+    return Activity(
+        at=moment(time.time_ns() // 1000),
+        monotonic_s=time.monotonic(),
+        nodes=tuple(_counters(pnn, found) for pnn, found in counted.items()),
+        hot_records=hot_records(connection),
+    )
+
+
+def _counters(pnn: int, found: Statistics) -> Counters:
+    return Counters(
+        node=pnn,
+        total_calls=found.total_calls,
+        migrations=found.node.reply_dmaster,
+        num_recoveries=found.num_recoveries,
+        node_packets_recv=found.node_packets_recv,
+        client_packets_recv=found.client_packets_recv,
+        clients=found.num_clients,
+        pending_calls=found.pending_calls,
+        waiting_locks=found.locks.num_pending,
+        call_seconds_max=found.call_latency.max,
+        call_seconds_total=found.call_latency.total,
+    )
+
+
+def hot_records(connection: Connection) -> tuple[HotRecord, ...]:
+    """The records of all volatile databases that move most, the hottest first."""
+    # Imported here because it loads libtdb, which most commands do without.
+    from ctdbpy.client import databases
+
+    found: list[HotRecord] = []
+    for database in databases.list_databases(connection, connection.pnn):
+        if database.is_volatile:
+            counted: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, database.db_id)
+            found += hot_of(database.name, counted.hot_keys)
+    return tuple(sorted(found, key=lambda each: -each.hops)[:_HOT_MAX])
+
+
+def hot_of(database: str, keys: tuple[HotKey, ...]) -> list[HotRecord]:
+    """The hot records of one database, the hottest first."""
+    counted = sorted((each for each in keys if each.count), key=lambda each: -each.count)
+    return [HotRecord(database, each.key.hex(), each.count) for each in counted]
+
+
+def history(cluster: Cluster, *, node: int | None = None, count: int = 10) -> CountersHistory:
+    """The counters of a node's daemon for each interval, the newest first."""
+    number = target(cluster.connection, node)
+    found: StatisticsList = cluster.connection.ask(Control.GET_STAT_HISTORY, destnode=number)
+    entries = [each for each in found.entries if each.start.sec][:count]
+    return CountersHistory(
+        number,
+        tuple(
+            Interval(
+                seconds=round(each.current.time_s - each.start.time_s, 3),
+                total_calls=each.total_calls,
+                client_packets_recv=each.client_packets_recv,
+                node_packets_recv=each.node_packets_recv,
+                max_hop_count=each.max_hop_count,
+                num_recoveries=each.num_recoveries,
+                call_seconds_max=each.call_latency.max,
+            )
+            for each in entries
+        ),
+    )

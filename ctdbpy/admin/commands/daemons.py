@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The daemon of a node: its process, its clients, and its list of nodes."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.targets import target
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.quorum import why_not_reload
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import NodeFlag, RunState
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
+from ctdbpy.wire.structures import NodeEntry, NodeMap, PidSrvid
+
+
+@dataclass(frozen=True, slots=True)
+class DaemonState(Answer):
+    """run_state: `INIT`, `SETUP`, `FIRST_RECOVERY`, `STARTUP`, `RUNNING` or `SHUTDOWN`."""
+
+    node: int
+    run_state: str
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class DaemonPid(Answer):
+    """The process id of a node's daemon."""
+
+    node: int
+    pid: int
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ClientProcess(Answer):
+    """Whether a process is a client of a node's daemon."""
+
+    node: int
+    process: int
+    exists: bool
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Reloaded(Answer):
+    """changes: What the nodes file changes, in words."""
+
+    done: str
+    changes: tuple[str, ...] = ()
+
+
+def runstate(cluster: Cluster, *, node: int | None = None) -> DaemonState:
+    """The run state of a node's daemon."""
+    number = target(cluster.connection, node)
+    return DaemonState(number, RunState(cluster.connection.ask(Control.GET_RUNSTATE, destnode=number)).name)
+
+
+def pid(cluster: Cluster, *, node: int | None = None) -> DaemonPid:
+    """The process id of a node's daemon."""
+    number = target(cluster.connection, node)
+    return DaemonPid(number, cluster.connection.control(Control.GET_PID, destnode=number).status)
+
+
+def process(cluster: Cluster, *, process: int, srvid: int = 0, node: int | None = None) -> ClientProcess:
+    """Whether a process is a client of a node's daemon. srvid: It also has to listen for this message."""
+    number = target(cluster.connection, node)
+    if srvid:
+        reply = cluster.connection.control(Control.CHECK_PID_SRVID, PidSrvid(process, srvid), destnode=number)
+    else:
+        reply = cluster.connection.control(Control.PROCESS_EXISTS, process, destnode=number)
+    return ClientProcess(number, process, reply.status == 0)
+
+
+def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
+    """Have all nodes read the nodes file again, after checking that it is the same everywhere."""
+    entries = cluster.nodes()
+    reachable = connected(entries)
+    files = cluster.everywhere(Control.GET_NODES_FILE, None, reachable)
+    wanted = files[cluster.connection.pnn]
+    assert isinstance(wanted, NodeMap)
+    for pnn, theirs in files.items():
+        if theirs != wanted:
+            raise ClientError(f"cannot reload the nodes: the file of node {pnn} differs from this node's")
+    changes = tuple(_changes(entries, wanted))
+    if not changes:
+        return Reloaded("the nodes file has no changes")
+    members = [node.pnn for node in wanted.nodes if not node.flags & NodeFlag.DELETED]
+    if problem := why_not_reload(cluster.connection, entries, members):
+        raise ClientError(f"cannot reload the nodes, nothing was changed: {problem}")
+    if dry_run:
+        return Reloaded("nothing was changed", changes)
+    seconds = 2 * int(cluster.connection.timeout_s)
+    cluster.hold_up(SRVID_DISABLE_RECOVERIES, reachable, seconds)
+    try:
+        cluster.everywhere(Control.RELOAD_NODES_FILE, None, reachable)
+    finally:
+        cluster.hold_up(SRVID_DISABLE_RECOVERIES, reachable, 0)
+    return Reloaded("the nodes are loaded again: " + "; ".join(changes), changes)
+
+
+def _changes(before: tuple[NodeEntry, ...], wanted: NodeMap) -> list[str]:
+    """What the nodes file changes, as texts. Raises ClientError for changes that are not allowed."""
+    if len(wanted.nodes) < len(before):
+        raise ClientError(
+            f"cannot reload the nodes: the file has {len(wanted.nodes)} lines for {len(before)} nodes; "
+            "to delete a node, put a # before its address and keep the line"
+        )
+    changes = []
+    for node, new in zip(before, wanted.nodes, strict=False):
+        was, goes = bool(node.flags & NodeFlag.DELETED), bool(new.flags & NodeFlag.DELETED)
+        if goes and not was:
+            if not node.flags & NodeFlag.DISCONNECTED:
+                raise ClientError(
+                    f"cannot reload the nodes: node {node.pnn} is deleted there but runs; shut it down first"
+                )
+            changes.append(f"node {node.pnn} {node.address} is deleted")
+        elif was and not goes:
+            changes.append(f"node {new.pnn} {new.address} is back")
+        elif not was and node.address != new.address:
+            raise ClientError(
+                f"cannot reload the nodes: node {node.pnn} is {node.address}, the file says {new.address}; "
+                "to give a node another address, put a # before its line and add a new line at the end"
+            )
+    return changes + [f"node {new.pnn} {new.address} is new" for new in wanted.nodes[len(before) :]]

@@ -1,0 +1,387 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Databases and their records. `database` is a name, or an id that begins with 0x.
+
+Keys and values are bytes here and in the API. The JSON of `ctdbctl` has them as text and in hexadecimal.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from typing import Final
+
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.counters import Counted, HotRecord, counters_of, hot_of
+from ctdbpy.admin.commands.targets import target
+from ctdbpy.client import databases
+from ctdbpy.client.connection import Connection, TimeUp
+from ctdbpy.client.databases import Database
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.records import locked, push_record
+from ctdbpy.client.transactions import Transaction
+from ctdbpy.errors import ClientError
+from ctdbpy.store.tdb import Tdb
+from ctdbpy.wire.constants import DbFlag, NodeFlag, RecordFlag, RecoveryMode, flag_names
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.databases import DbVacuum
+from ctdbpy.wire.nodes import VnnMap
+from ctdbpy.wire.records import RecordHeader, jenkins_hash
+from ctdbpy.wire.statistics import DbStatistics
+
+KINDS: Final = {
+    "volatile": DbFlag(0),
+    "persistent": DbFlag.PERSISTENT,
+    "replicated": DbFlag.REPLICATED,
+    "readonly": DbFlag.READONLY,
+    "sticky": DbFlag.STICKY,
+}
+_MODES: Final = {
+    "readonly": (Control.SET_DB_READONLY, "read-only copies of its records may be made"),
+    "sticky": (Control.SET_DB_STICKY, "a node keeps its hot records for a while"),
+}
+MODES: Final = tuple(_MODES)
+
+#: libtdb opens a file once in a process, so threads take turns.
+_files = threading.Lock()
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseState(Answer):
+    """A node's copy of a database.
+
+    kind: `volatile`, `persistent` or `replicated`. health: `OK`, or why not.
+    """
+
+    name: str
+    id: str
+    kind: str
+    modes: tuple[str, ...]
+    health: str
+    path: str
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseList(Answer):
+    """The databases that a node has attached, by name."""
+
+    databases: tuple[DatabaseState, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class HotRecords(Answer):
+    """The records of a database that move most, the hottest first."""
+
+    hot_records: tuple[HotRecord, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Record(Answer):
+    """A record."""
+
+    key: bytes
+    value: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Stored(Answer):
+    """Something has been done to a database. records: How many records were stored or deleted."""
+
+    done: str
+    records: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class SequenceNumber(Answer):
+    """How often a database has been changed."""
+
+    seqnum: int
+
+
+class Conflict(ClientError):
+    """A record does not have the value that a transaction expects."""
+
+
+def list_(cluster: Cluster, *, node: int | None = None) -> DatabaseList:
+    """The databases that a node has attached."""
+    number = target(cluster.connection, node)
+    found = sorted(databases.list_databases(cluster.connection, number), key=lambda each: each.name)
+    return DatabaseList(tuple(_state(cluster.connection, each, number) for each in found))
+
+
+def status(cluster: Cluster, *, database: str, node: int | None = None) -> DatabaseState:
+    """Kind, modes, health and file of a database."""
+    number = target(cluster.connection, node)
+    return _state(cluster.connection, databases.find_database(cluster.connection, database), number)
+
+
+def _state(connection: Connection, database: Database, node: int) -> DatabaseState:
+    about = databases.describe(connection, database, node)
+    return DatabaseState(
+        name=database.name,
+        id=f"0x{database.db_id:08x}",
+        kind=database.kind,
+        modes=tuple(mode for mode in MODES if database.flags & KINDS[mode]),
+        health=about.health or "OK",
+        path=about.path,
+    )
+
+
+def hot(cluster: Cluster, *, database: str, node: int | None = None) -> HotRecords:
+    """The records of a database that migrate most often."""
+    return HotRecords(statistics(cluster, database=database, node=node).hot_records)
+
+
+def seqnum(cluster: Cluster, *, database: str, node: int | None = None) -> SequenceNumber:
+    """How often a persistent or replicated database has been changed."""
+    found = databases.find_database(cluster.connection, database)
+    number = target(cluster.connection, node)
+    return SequenceNumber(cluster.connection.ask(Control.GET_DB_SEQNUM, found.db_id, destnode=number))
+
+
+def statistics(cluster: Cluster, *, database: str, node: int | None = None) -> Counted:
+    """What a node has counted for a database, and its hot records."""
+    found = databases.find_database(cluster.connection, database)
+    number = target(cluster.connection, node)
+    counted: DbStatistics = cluster.connection.ask(Control.GET_DB_STATISTICS, found.db_id, destnode=number)
+    return Counted(number, tuple(counters_of(counted)), tuple(hot_of(found.name, counted.hot_keys)))
+
+
+# -- records ------------------------------------------------------------------------------------------
+
+
+def get(cluster: Cluster, *, database: str, key: bytes, copy: bool = False) -> Record:
+    """A record. One of a volatile database moves to this node, unless a read-only `copy` is enough."""
+    connection = cluster.connection
+    found = databases.find_database(connection, database)
+    with _file(connection, found) as tdb:
+        if found.is_volatile:
+            with locked(connection, tdb, found, key, readonly=copy) as record:
+                value = record.value
+        else:
+            # Every node has a copy. A single record is always as some commit has left it, so no lock is
+            # needed.
+            value = (tdb.fetch(key) or b"")[RecordHeader.SIZE :]
+    if not value:
+        text = key.decode("utf-8", "replace")
+        shown = text if text.isprintable() and "\ufffd" not in text else f"0x{key.hex()}"
+        raise databases.Unknown(f"cannot find key '{shown}' in '{found.name}': there is no such record")
+    return Record(key, value)
+
+
+@dataclass(frozen=True, slots=True)
+class RecordReason(Answer):
+    """Where a record is, and what its users may wait for.
+
+    dmaster, rsn, flags: As this node's copy says; not set if it has none. lmaster: The node that knows
+    which one has it. hops: Its most moves to this node within a second. because: In words.
+    """
+
+    database: str
+    key: bytes
+    dmaster: int | None
+    dmaster_state: str | None
+    rsn: int | None
+    flags: tuple[str, ...]
+    lmaster: int | None
+    hops: int
+    lock_waits_now: int
+    lock_wait_max_s: float
+    because: tuple[str, ...] = ()
+    dmaster_name: str | None = None
+    lmaster_name: str | None = None
+
+
+def why(cluster: Cluster, *, database: str, key: bytes) -> RecordReason:
+    """Where a record is, and why it may be slow, without moving it."""
+    connection = cluster.connection
+    known = databases.find_database(connection, database)
+    header = _header(connection, known, key)
+    vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
+    counted: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, known.db_id)
+    states = {node.pnn: flag_names(NodeFlag(node.flags)) for node in cluster.nodes()}
+    lmaster = vnnmap.map[jenkins_hash(key) % len(vnnmap.map)] if vnnmap.map else None
+    found = RecordReason(
+        database=known.name,
+        key=key,
+        dmaster=None if header is None else header.dmaster,
+        dmaster_state=None if header is None else states.get(header.dmaster),
+        rsn=None if header is None else header.rsn,
+        flags=() if header is None else tuple(str(each.name) for each in RecordFlag if header.flags & each),
+        lmaster=lmaster if known.is_volatile else None,
+        hops=next((hot.count for hot in counted.hot_keys if hot.key == key), 0),
+        lock_waits_now=counted.locks.num_pending,
+        lock_wait_max_s=counted.locks.latency.max,
+    )
+    mode = connection.control(Control.GET_RECMODE).status
+    return replace(found, because=_because(found, known.is_volatile, mode != RecoveryMode.NORMAL))
+
+
+def _header(connection: Connection, database: Database, key: bytes) -> RecordHeader | None:
+    """The record's header in this node's copy of the database; None if the record is not in it."""
+    with _file(connection, database) as tdb:
+        data = tdb.fetch(key)
+    return RecordHeader.unpack(data) if data is not None and len(data) >= RecordHeader.SIZE else None
+
+
+def _because(found: RecordReason, is_volatile: bool, is_recovering: bool) -> tuple[str, ...]:
+    reasons: list[str] = []
+    if is_recovering:
+        reasons.append("the databases are frozen until a recovery ends")
+    if found.dmaster is None:
+        reasons.append(
+            "this node has never had the record, or it is deleted; its lmaster knows which node has it"
+        )
+    elif is_volatile and found.dmaster_state not in ("OK", None):
+        reasons.append(f"node {found.dmaster}, which has it, is {found.dmaster_state}")
+    if found.hops:
+        reasons.append(
+            f"it is one of the records that move most ({found.hops} moves to this node): "
+            "nodes take it from each other"
+        )
+    if found.lock_waits_now:
+        reasons.append(f"{found.lock_waits_now} requests wait for locks of this database now")
+    if {"RO_HAVE_DELEGATIONS", "RO_REVOKING_READONLY"} & set(found.flags):
+        reasons.append(
+            "other nodes have read-only copies, which have to be revoked before the record can change"
+        )
+    if not is_volatile:
+        reasons.append("every node has it: it is changed in transactions of the whole cluster")
+    return tuple(reasons) or ("this node knows no reason why it should be slow",)
+
+
+def put(cluster: Cluster, *, database: str, records: tuple[Record, ...]) -> Stored:
+    """Store records. An empty value deletes the record.
+
+    In a persistent or replicated database, one transaction stores all of them on every node, or none. In a
+    volatile one, they are stored one after the other.
+    """
+    connection = cluster.connection
+    found = databases.find_database(connection, database)
+    if found.is_volatile:
+        with _file(connection, found) as tdb:
+            for each in records:
+                with locked(connection, tdb, found, each.key) as record:
+                    if each.value:
+                        record.store(each.value)
+                    else:
+                        record.delete()
+    else:
+        load(cluster, database=database, records=records)
+    what = "the record is" if len(records) == 1 else f"{len(records)} records are"
+    return Stored(f"{what} stored in {found.name}", len(records))
+
+
+def load(
+    cluster: Cluster, *, database: str, records: tuple[Record, ...], expected: tuple[Record, ...] = ()
+) -> Stored:
+    """Store records of a persistent or replicated database in one transaction.
+
+    expected: Raises Conflict, and stores nothing, unless these records have these values. Empty: no record.
+    """
+    found = databases.find_database(cluster.connection, database)
+    with _turn(), Transaction(cluster.connection, found) as transaction:
+        if any(transaction.fetch(each.key) != each.value for each in expected):
+            raise Conflict(f"cannot store in '{found.name}': a record does not have the expected value")
+        for each in records:
+            transaction.store(each.key, each.value)
+    return Stored(f"{len(records)} records are stored in {found.name}", len(records))
+
+
+def push(cluster: Cluster, *, database: str, key: bytes, value: bytes) -> Stored:
+    """Store a record of a volatile database on this node, and copies of it on all active nodes."""
+    found = databases.find_database(cluster.connection, database)
+    if not found.is_volatile:
+        raise ClientError(f"cannot push to '{found.name}': it is {found.kind}; `db put` reaches every node")
+    with _turn():
+        push_record(cluster.connection, found, key, value)
+    return Stored(f"the record is stored in {found.name} on all active nodes", 1)
+
+
+@contextmanager
+def _file(connection: Connection, database: Database) -> Iterator[Tdb]:
+    with _turn(), databases.open_file(connection, database) as tdb:
+        yield tdb
+
+
+@contextmanager
+def _turn() -> Iterator[None]:
+    if not _files.acquire(timeout=30):
+        raise TimeUp("cannot open the database: another request of this program uses it for too long")
+    try:
+        yield
+    finally:
+        _files.release()
+
+
+# -- whole databases ----------------------------------------------------------------------------------
+
+
+def attach(cluster: Cluster, *, database: str, kind: str = "volatile") -> Stored:
+    """Attach a database on every node, making it if it is not there."""
+    if kind not in KINDS:
+        raise ClientError(f"cannot attach '{database}': there is no kind '{kind}', only {', '.join(KINDS)}")
+    databases.attach(cluster.connection, database, KINDS[kind])
+    return Stored(f"{database} is attached")
+
+
+def detach(cluster: Cluster, *, database: str) -> Stored:
+    """Detach a volatile database on every node; its records are lost.
+
+    Before that, set AllowClientDBAttach to 0 on all nodes.
+    """
+    databases.check_detachable(cluster)
+    databases.detach(cluster, databases.find_database(cluster.connection, database))
+    return Stored(f"{database} detached")
+
+
+def mode(cluster: Cluster, *, database: str, mode: str, node: int | None = None) -> Stored:
+    """Allow read-only copies of the records of a volatile database, or have nodes keep hot records longer.
+
+    mode: `readonly` or `sticky`. It stays until the database is detached, or the cluster is shut down.
+    """
+    if mode not in _MODES:
+        raise ClientError(f"cannot set mode '{mode}': there are {', '.join(_MODES)}")
+    found = databases.find_database(cluster.connection, database)
+    if not found.is_volatile:
+        raise ClientError(f"cannot make '{found.name}' {mode}: it is {found.kind}; only volatile ones can be")
+    control, text = _MODES[mode]
+    cluster.connection.ask(control, found.db_id, destnode=target(cluster.connection, node))
+    return Stored(f"{found.name}: {text}, until it is detached")
+
+
+def wipe(cluster: Cluster, *, database: str) -> Stored:
+    """Remove all records of a database, on every node."""
+    found = databases.find_database(cluster.connection, database)
+    databases.replace_records(cluster, found, renumber=True)
+    return Stored(f"{found.name} has no records any more")
+
+
+def vacuum(cluster: Cluster, *, database: str, full: bool = False, node: int | None = None) -> Stored:
+    """Remove the deleted records of a volatile database now, without waiting for the next regular run.
+
+    full: Look at every record, not only at those noted as deleted.
+    """
+    found = databases.find_database(cluster.connection, database)
+    number = target(cluster.connection, node)
+    if not found.is_volatile:
+        raise ClientError(f"cannot vacuum '{found.name}': it is {found.kind}; it has no deleted records")
+    cluster.connection.ask(Control.DB_VACUUM, DbVacuum(found.db_id, full), destnode=number)
+    return Stored(f"{found.name} is vacuumed on node {number}")
+
+
+def freeze(cluster: Cluster, *, database: str, node: int | None = None) -> Stored:
+    """Freeze a node's copy of a database: clients wait until `thaw` or a recovery."""
+    found = databases.find_database(cluster.connection, database)
+    number = target(cluster.connection, node)
+    cluster.connection.ask(Control.DB_FREEZE, found.db_id, destnode=number)
+    return Stored(f"{found.name} is frozen on node {number}")
+
+
+def thaw(cluster: Cluster, *, database: str, node: int | None = None) -> Stored:
+    """Let clients use a node's copy of a database again."""
+    found = databases.find_database(cluster.connection, database)
+    number = target(cluster.connection, node)
+    cluster.connection.ask(Control.DB_THAW, found.db_id, destnode=number)
+    return Stored(f"{found.name} is thawed on node {number}")

@@ -1,0 +1,182 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Fence devices: whether they could switch off lost nodes, and which nodes were fenced."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import zip_longest
+from math import ceil
+from time import monotonic
+from typing import Final
+
+from ctdbpy.admin.commands.answers import Answer, moment
+from ctdbpy.admin.commands.reasons import FenceEvent
+from ctdbpy.admin.commands.targets import nodes_of
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.quorum import profiles_of
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import CONTROL_TIMED_OUT, UNKNOWN_PNN
+from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
+from ctdbpy.wire.packets import ReplyControl
+from ctdbpy.wire.structures import ReasonReport
+
+#: A node may have several devices, each with a time limit of its own.
+TEST_LIMIT_S: Final = 400.0
+#: Fencing takes at least this many requests: for the state, to switch, and for the state again.
+_REQUESTS: Final = 3
+#: The state of a device that cannot be asked, or has failed.
+UNKNOWN: Final = "unknown"
+
+#: The node that has asked a device, the answer, and how long it took.
+_Seen = tuple[int, FenceState, FenceTime | None]
+
+
+@dataclass(frozen=True, slots=True)
+class FenceDevice(Answer):
+    """A device that can switch off `node`, and what it says.
+
+    order: Devices are tried in this order; those with the same number are used together. state: `on`, `off`,
+    `ready` (the storage) or `unknown`. asked_by: The nodes that got this answer. error: Why the device does
+    not work. seconds: How long the slowest answer took. warning: Why fencing may fail although the device
+    answers.
+    """
+
+    node: int
+    order: int
+    device: str
+    state: str
+    asked_by: tuple[int, ...]
+    at: str
+    error: str | None = None
+    name: str | None = None
+    seconds: float | None = None
+    warning: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class NodeWatchdog(Answer):
+    """A node's watchdog, which resets its host after this many seconds."""
+
+    node: int
+    seconds: float
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FenceReport(Answer):
+    """What can switch off lost nodes."""
+
+    devices: tuple[FenceDevice, ...]
+    watchdogs: tuple[NodeWatchdog, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class FenceHistory(Answer):
+    """The fencings that the nodes remember since they started, the oldest first."""
+
+    fences: tuple[FenceEvent, ...]
+
+
+def status(cluster: Cluster) -> FenceReport:
+    """The fence devices of all nodes, as each node has found them: at its start, and then once an hour."""
+    connection = cluster.connection
+    replies = connection.controls(Control.GET_FENCES, nodes=connected(cluster.nodes()))
+    return FenceReport(_devices(Control.GET_FENCES, replies), tuple(_watchdogs(connection)))
+
+
+def test(cluster: Cluster, *, node: int) -> FenceReport:
+    """Ask the fence devices of a node now, from every other node. Nothing is switched off."""
+    connection = cluster.connection
+    if node not in [each.pnn for each in nodes_of(connection)]:
+        raise ClientError(f"cannot test the fence devices of node {node}: there is no such node")
+    asked = [each for each in connected(cluster.nodes()) if each != node]
+    if not asked:
+        raise ClientError(f"cannot test the fence devices of node {node}: no other node is connected")
+    replies = _check(connection, node, asked)
+    if late := sorted(set(asked) - set(replies)):
+        raise ClientError(f"cannot test from node {late[0]}: it has not answered in {TEST_LIMIT_S:g} s")
+    watchdogs = tuple(each for each in _watchdogs(connection) if each.node == node)
+    return FenceReport(_devices(Control.CHECK_FENCE, replies), watchdogs)
+
+
+def history(cluster: Cluster) -> FenceHistory:
+    """Which nodes were fenced and how, and which devices failed."""
+    replies = cluster.connection.controls(Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()))
+    reports: list[ReasonReport] = [
+        decode_reply(Control.GET_REASONS, reply.data) for reply in replies.values() if reply.status == 0
+    ]
+    # Several nodes may remember the same event.
+    found = {
+        (each.wall_us, each.source, each.text): each
+        for report in reports
+        for each in report.events.entries
+        if each.kind == "fence"
+    }
+    events = (found[key] for key in sorted(found))
+    return FenceHistory(
+        tuple(FenceEvent(moment(each.wall_us), each.source, each.pnn, each.text) for each in events)
+    )
+
+
+def _check(connection: Connection, node: int, askers: Sequence[int]) -> dict[int, ReplyControl]:
+    """The replies of the askers that finish their check of the node's devices in time.
+
+    An agent may take longer than ControlTimeout. A node that is asked again goes on with its running check.
+    """
+    replies: dict[int, ReplyControl] = {}
+    until_s = monotonic() + TEST_LIMIT_S
+    while askers and (left_s := until_s - monotonic()) > 0:
+        found = connection.controls(Control.CHECK_FENCE, node, nodes=askers, timeout_s=left_s)
+        askers = [pnn for pnn, reply in found.items() if reply.error == CONTROL_TIMED_OUT]
+        replies |= {pnn: reply for pnn, reply in found.items() if pnn not in askers}
+    return replies
+
+
+def _watchdogs(connection: Connection) -> Iterator[NodeWatchdog]:
+    for pnn, profile in sorted(profiles_of(connection).items()):
+        if profile.watchdog_ms:
+            yield NodeWatchdog(pnn, profile.watchdog_ms / 1000)
+
+
+def _devices(opcode: Control, replies: Mapping[int, ReplyControl]) -> tuple[FenceDevice, ...]:
+    """One entry for each device and each answer that nodes have got from it."""
+    found: dict[tuple[int, int, str, str, str], list[_Seen]] = {}
+    for asker, reply in sorted(replies.items()):
+        if reply.status != 0:
+            # Upstream's daemon, or an older release.
+            continue
+        states: FenceStates = decode_reply(opcode, reply.data)
+        for each, time in zip_longest(states.entries, states.times[: len(states.entries)]):
+            key = (each.pnn, each.level, each.device, each.state, each.error)
+            found.setdefault(key, []).append((asker, each, time))
+    return tuple(_device(found[key]) for key in sorted(found))
+
+
+def _device(seen: Sequence[_Seen]) -> FenceDevice:
+    """One device, from equal answers to several nodes."""
+    first = seen[0][1]
+    times = [time for _asker, _each, time in seen if time is not None and (first.state or first.error)]
+    slowest = max(times, key=lambda time: time.took_ms, default=None)
+    return FenceDevice(
+        node=first.pnn,
+        order=first.level + 1,
+        device=first.device,
+        state=first.state or UNKNOWN,
+        asked_by=tuple(asker for asker, _each, _time in seen),
+        at=moment(max(each.wall_us for _asker, each, _time in seen)),
+        error=first.error or None,
+        seconds=None if slowest is None else slowest.took_ms / 1000,
+        warning=None if slowest is None or first.error else _why_too_slow(slowest),
+    )
+
+
+def _why_too_slow(time: FenceTime) -> str | None:
+    if _REQUESTS * time.took_ms <= time.timeout_ms:
+        return None
+    return (
+        f"fencing takes about {_REQUESTS} times as long as this answer, but the timeout is "
+        f"{time.timeout_ms / 1000:g} s; raise it to more than {ceil(_REQUESTS * time.took_ms / 1000)} s"
+    )

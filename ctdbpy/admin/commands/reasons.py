@@ -1,0 +1,350 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Why nodes are in their states, why addresses are where they are, and why recoveries ran."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import ClassVar, Final
+
+from ctdbpy.admin.commands.answers import Answer, known, moment
+from ctdbpy.admin.commands.cluster import Verdict, verdict_of
+from ctdbpy.admin.commands.states import link_to, seconds_left
+from ctdbpy.admin.commands.targets import PATIENCE_S, nodes_of, unknown_node
+from ctdbpy.admin.health import verdict
+from ctdbpy.admin.health.snapshot import look
+from ctdbpy.client.addresses import all_addresses
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.names import node_sites
+from ctdbpy.client.nodes import Cluster, active, connected
+from ctdbpy.client.quorum import profiles_of
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode, flag_names
+from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.structures import (
+    NodeEntry,
+    Placements,
+    PublicIp,
+    PublicIpInfo,
+    Reason,
+    ReasonReport,
+    SockAddr,
+)
+
+#: How many events `why` tells about one node.
+EVENTS_SHOWN: Final = 10
+#: The newest recoveries that are told.
+RECOVERIES_MAX: Final = 10
+#: How many known addresses an error lists if the given one is unknown.
+NAMES_MAX: Final = 10
+
+#: Kinds of reasons that belong to no flag, and the word that is shown for them.
+_KINDS: Final = {verdict.SUSPENDED: "SUSPENDED", verdict.TROUBLE: "TROUBLE"}
+
+
+@dataclass(frozen=True, slots=True)
+class StateReason(Answer):
+    """Why a node has a flag (`what`), since when, and the node that says so."""
+
+    OLD: ClassVar[Mapping[str, str]] = {"since_at": "since"}
+
+    what: str
+    since_at: str
+    told_by: int
+    reason: str
+    told_by_name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Event(Answer):
+    """Something that happened to a node, told by this node or another one.
+
+    kind: Such as `flags`, `ban`, `recovery`, `leader`, `fence`. state: The node's flags then. number: Of an
+    event from a stream, its number among those of the node that tells it. position: Of such an event, what a
+    program gives to go on after it.
+    """
+
+    OLD: ClassVar[Mapping[str, str]] = {"at": "time", "node": "pnn"}
+
+    at: str
+    node: int
+    told_by: int
+    kind: str
+    state: str
+    text: str
+    name: str | None = None
+    told_by_name: str | None = None
+    number: int | None = None
+    position: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class EventList(Answer):
+    """Events, the newest last."""
+
+    events: tuple[Event, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeReasons(Answer):
+    """A node, its state, and the reasons for it. taken_back_s: Seconds until its ban ends."""
+
+    OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
+
+    node: int
+    address: str
+    this_node: bool
+    state: str
+    reasons: tuple[StateReason, ...]
+    name: str | None = None
+    taken_back_s: int | None = None
+    link: str | None = None
+    site: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Explanation(Answer):
+    """Why nodes are in their states. `events` are there if the question was about one node."""
+
+    verdict: Verdict
+    nodes: tuple[NodeReasons, ...]
+    events: tuple[Event, ...] = ()
+
+
+def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
+    """Why a node, or every node, is in its present state."""
+    connection = cluster.connection
+    nodes = _chosen(connection, node)
+    report = _report(connection, node)
+    found = verdict.judge(look(connection))
+    findings = tuple(each for each in found.findings if node in (None, each.node) or each.node is None)
+    left = seconds_left(connection, nodes, report.standing.entries)
+    profiles = profiles_of(connection)
+    sites = node_sites(connection)
+    return Explanation(
+        verdict_of(replace(found, findings=findings)),
+        tuple(
+            NodeReasons(
+                node=each.pnn,
+                address=each.address.host,
+                this_node=each.pnn == connection.pnn,
+                state=flag_names(NodeFlag(each.flags)),
+                reasons=tuple(_standing(one) for one in report.standing.entries if one.pnn == each.pnn),
+                taken_back_s=left.get(each.pnn),
+                link=link_to(connection, profiles, each.pnn),
+                site=sites.get(each.pnn),
+            )
+            for each in nodes
+        ),
+        () if node is None else tuple(event_of(each) for each in report.events.entries[-EVENTS_SHOWN:]),
+    )
+
+
+def events(cluster: Cluster, *, node: int | None = None, last: int | None = None) -> EventList:
+    """The events of a node, or of all nodes, that this node's daemon knows. `last`: only so many."""
+    _chosen(cluster.connection, node)
+    found = _report(cluster.connection, node).events.entries
+    return EventList(tuple(event_of(each) for each in found[-(last or len(found)) :]))
+
+
+def event_of(event: Reason) -> Event:
+    """An event of a daemon's as an answer."""
+    state = flag_names(NodeFlag(event.flags))
+    return Event(moment(event.wall_us), event.pnn, event.source, event.kind, state, event.text)
+
+
+def _standing(reason: Reason) -> StateReason:
+    what = _KINDS.get(reason.kind) or flag_names(NodeFlag(reason.flags))
+    return StateReason(what, moment(reason.wall_us), reason.source, reason.text)
+
+
+def _chosen(connection: Connection, pnn: int | None) -> list[NodeEntry]:
+    found = [node for node in nodes_of(connection) if pnn in (None, node.pnn)]
+    if pnn is not None and not found:
+        raise unknown_node(connection, pnn)
+    return found
+
+
+def _report(connection: Connection, pnn: int | None) -> ReasonReport:
+    reply = connection.control(Control.GET_REASONS, UNKNOWN_PNN if pnn is None else pnn)
+    if reply.status != 0:
+        reason = reply.error or "the daemon of this node keeps none: it is not ctdbpyd"
+        raise ClientError(f"cannot ask for reasons: {reason}")
+    report: ReasonReport = decode_reply(Control.GET_REASONS, reply.data)
+    return report
+
+
+# -- recoveries -------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryReason(Answer):
+    """A recovery: when it began, the node that led it, and why."""
+
+    OLD: ClassVar[Mapping[str, str]] = {"at": "time"}
+
+    at: str
+    led_by: int
+    reason: str
+    led_by_name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FenceEvent(Answer):
+    """Something about the fencing of a node."""
+
+    OLD: ClassVar[Mapping[str, str]] = {"at": "time"}
+
+    at: str
+    told_by: int
+    node: int
+    text: str
+    name: str | None = None
+    told_by_name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Recoveries(Answer):
+    """The last recoveries and fencings. answered: The nodes that have answered in time."""
+
+    OLD: ClassVar[Mapping[str, str]] = {"is_recovering": "recovering"}
+
+    is_recovering: bool
+    answered: tuple[int, ...]
+    recoveries: tuple[RecoveryReason, ...]
+    fences: tuple[FenceEvent, ...]
+
+
+def why_recovery(cluster: Cluster) -> Recoveries:
+    """Why recoveries ran, as the nodes that led them say."""
+    connection = cluster.connection
+    replies = connection.controls(
+        Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()), timeout_s=PATIENCE_S
+    )
+    mode = connection.control(Control.GET_RECMODE).status
+    reports: list[ReasonReport] = [
+        decode_reply(Control.GET_REASONS, reply.data) for reply in replies.values() if reply.status == 0
+    ]
+    return Recoveries(
+        mode != RecoveryMode.NORMAL,
+        tuple(sorted(replies)),
+        tuple(
+            RecoveryReason(moment(each.wall_us), each.pnn, each.text) for each in _newest(reports, "recovery")
+        ),
+        tuple(
+            FenceEvent(moment(each.wall_us), each.source, each.pnn, each.text)
+            for each in _newest(reports, "fence")
+        ),
+    )
+
+
+def _newest(reports: Sequence[ReasonReport], kind: str) -> list[Reason]:
+    """The newest events of a kind. Several nodes may report the same one."""
+    found = {
+        (each.wall_us, each.source): each
+        for report in reports
+        for each in report.events.entries
+        if each.kind == kind
+    }
+    return [found[key] for key in sorted(found)][-RECOVERIES_MAX:]
+
+
+# -- addresses --------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class Decision(Answer):
+    """The node that should serve an address, None for none, which node decided so, when, and why."""
+
+    OLD: ClassVar[Mapping[str, str]] = {"at": "time", "node": "pnn"}
+
+    node: int | None
+    at: str
+    told_by: int
+    reason: str
+    name: str | None = None
+    told_by_name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class UnfitNode(Answer):
+    """A node that serves no public addresses, because of its state."""
+
+    OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
+
+    node: int
+    state: str
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AddressReason(Answer):
+    """Where a public address is, and why. hindrances: Why no node serves it. repair: What to do then."""
+
+    OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
+
+    address: str
+    node: int | None
+    node_address: str | None
+    this_node: bool
+    interface: str | None
+    decision: Decision | None
+    unfit_nodes: tuple[UnfitNode, ...]
+    hindrances: str | None = None
+    repair: str | None = None
+    name: str | None = None
+
+
+def why_address(cluster: Cluster, *, address: str) -> AddressReason:
+    """Where a public address is, which node decided that, and why.
+
+    Other nodes are only asked if this one does not know the address.
+    """
+    connection = cluster.connection
+    found = {ip.address.host: ip for ip in connection.ask(Control.GET_PUBLIC_IPS).ips}
+    if address not in found:
+        elsewhere = all_addresses(connection, active(nodes_of(connection)), PATIENCE_S)
+        found |= {ip.address.host: ip for ip in elsewhere}
+    if address not in found:
+        names = ", ".join(sorted(found)[:NAMES_MAX]) or "none"
+        more = f" and {len(found) - NAMES_MAX} more" if len(found) > NAMES_MAX else ""
+        raise ClientError(f"cannot ask about {address}: it is no public address; there are {names}{more}")
+    answer = _address_reason(connection, found[address])
+    if answer.node is None:
+        seen = look(connection)
+        if seen.addresses.get(address, 0) is None:
+            hindrances, repair = verdict.why_nowhere(seen, address)
+            return replace(answer, hindrances=hindrances or None, repair=repair or None)
+    return answer
+
+
+def _address_reason(connection: Connection, ip: PublicIp) -> AddressReason:
+    nodes = nodes_of(connection)
+    node = next((each for each in nodes if each.pnn == ip.pnn), None)
+    interface = None
+    if ip.pnn == connection.pnn:
+        info: PublicIpInfo = connection.ask(Control.GET_PUBLIC_IP_INFO, ip.address)
+        if info.active_idx < len(info.ifaces):
+            interface = info.ifaces[info.active_idx].name
+    return AddressReason(
+        address=ip.address.host,
+        node=None if node is None else node.pnn,
+        node_address=None if node is None else node.address.host,
+        this_node=ip.pnn == connection.pnn,
+        interface=interface,
+        decision=_decision(connection, ip.address.host),
+        unfit_nodes=tuple(
+            UnfitNode(each.pnn, flag_names(NodeFlag(each.flags))) for each in nodes if each.flags
+        ),
+    )
+
+
+def _decision(connection: Connection, address: str) -> Decision | None:
+    reply = connection.control(Control.GET_PLACEMENTS, SockAddr(address))
+    if reply.status != 0:
+        return None
+    placements: Placements = decode_reply(Control.GET_PLACEMENTS, reply.data)
+    for each in placements.entries:
+        why = each.reason
+        return Decision(known(why.pnn), moment(why.wall_us), why.source, why.text)
+    return None

@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Event scripts of this node: how they ended, and what they said."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import ClassVar, Final
+
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.client import event_socket
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.config.paths import Paths
+from ctdbpy.core.events.events import EVENTS
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.events import EventStatus, RunRequest, ScriptStatus, StatusRequest
+
+COMPONENT: Final = "legacy"
+#: How long scripts may take if the caller gives no limit.
+LIMIT_S: Final = 60
+#: The daemon counts the seconds in 32 bits.
+_LIMIT_MAX_S: Final = 2**31 - 1
+_STATES: Final = {0: "OK", -errno.ENOEXEC: "DISABLED", -errno.ETIMEDOUT: "TIMEDOUT"}
+
+
+@dataclass(frozen=True, slots=True)
+class ScriptRun(Answer):
+    """How a script ended. status: `OK`, `DISABLED`, `TIMEDOUT` or `ERROR` and its exit status."""
+
+    OLD: ClassVar[Mapping[str, str]] = {"began_at": "began"}
+
+    script: str
+    status: str
+    seconds: float
+    began_at: str
+    output: str
+    #: The exit status, or a negative errno.
+    result: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class EventRun(Answer):
+    """The scripts of an event in the order in which they ran last."""
+
+    event: str
+    scripts: tuple[ScriptRun, ...]
+
+
+def status(cluster: Cluster, *, event: str = "monitor") -> EventRun:
+    """The results of an event's scripts on this node when it last ran."""
+    request = StatusRequest(COMPONENT, event)
+    reply = event_socket.ask(event_paths().event_socket, request, timeout_s=cluster.connection.timeout_s)
+    if reply.result == errno.EINVAL:
+        raise ClientError(f"cannot show event '{event}': it has never run since the daemon began")
+    if reply.result == errno.ENOENT:
+        raise ClientError(f"cannot show event '{event}': no event script was ever enabled on this node")
+    if reply.result or reply.status is None:
+        raise ClientError(f"cannot show event '{event}': {os.strerror(abs(reply.result))}")
+    return EventRun(event, runs_of(reply.status))
+
+
+def runs_of(found: EventStatus) -> tuple[ScriptRun, ...]:
+    """How each script of an event ended."""
+    return tuple(
+        ScriptRun(
+            script=each.name,
+            status=state_of(each),
+            seconds=round(each.end.time_s - each.begin.time_s, 3),
+            began_at=datetime.fromtimestamp(each.begin.time_s, UTC).isoformat(timespec="milliseconds"),
+            output=each.output or "",
+            result=each.result,
+        )
+        for each in found.scripts
+    )
+
+
+def state_of(script: ScriptStatus) -> str:
+    """How a script ended, in a word."""
+    if script.result < 0 and script.result not in _STATES:
+        return f"CANNOT RUN ({os.strerror(-script.result)})"
+    return _STATES.get(script.result, f"ERROR {script.result}")
+
+
+@dataclass(frozen=True, slots=True)
+class ScriptsDone(Answer):
+    """The scripts that have run."""
+
+    done: str
+    scripts: tuple[str, ...]
+
+
+def run(_cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = LIMIT_S) -> ScriptsDone:
+    """Run the scripts of an event on this node now, one after the other, until one fails.
+
+    limit_s: How long they may take; 0 is no limit.
+    """
+    if not 0 <= limit_s <= _LIMIT_MAX_S:
+        raise ClientError(f"cannot run scripts for {limit_s} s: give 0 for no limit, or up to {_LIMIT_MAX_S}")
+    socket = event_paths().event_socket
+    request = RunRequest(COMPONENT, event, arguments or None, limit_s)
+    result = event_socket.ask(socket, request, timeout_s=limit_s + 30.0 if limit_s else None).result
+    if result:
+        reasons = {
+            errno.ENOEXEC: "a script failed",
+            errno.ETIMEDOUT: "a script hung",
+            errno.ECANCELED: "cancelled",
+        }
+        why = reasons.get(abs(result), os.strerror(abs(result)))
+        raise ClientError(f"cannot run event '{event}': {why}; see `ctdbctl script status {event}`")
+    ran = event_socket.ask(socket, StatusRequest(COMPONENT, event), timeout_s=LIMIT_S).status
+    scripts = tuple(each.script for each in runs_of(ran) if each.status != "DISABLED") if ran else ()
+    text = f"the scripts of {event} have run" if scripts else f"no script is enabled: none has run on {event}"
+    return ScriptsDone(text, scripts)
+
+
+def need_event(name: str) -> None:
+    """Raise ClientError if there is no such event."""
+    if name not in EVENTS:
+        raise ClientError(f"there is no event '{name}'; there are {', '.join(EVENTS)}")
+
+
+def event_paths() -> Paths:
+    """Where this host has its event scripts and their socket."""
+    return Paths.from_environment(os.environ)

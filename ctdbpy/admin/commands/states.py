@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The states of nodes: since when, why, and until when."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import ClassVar
+
+from ctdbpy.admin.commands.answers import Answer, moment
+from ctdbpy.admin.commands.targets import PATIENCE_S
+from ctdbpy.admin.health.link_security import link_of
+from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.names import node_sites
+from ctdbpy.wire.constants import NodeFlag, flag_names
+from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.structures import BanState, IfaceList, NodeEntry, Profile, Reason
+
+
+@dataclass(frozen=True, slots=True)
+class NodeState(Answer):
+    """A node, as the asked one knows it.
+
+    state: Flags such as `UNHEALTHY`, joined by `|`; `OK` for none, `PARTIALLYONLINE` if an interface has no
+    link. seconds, since_at: How long it has been in this state, and since when. taken_back_s: When its ban
+    ends. profile: What it says about itself, such as its release. addresses: Public addresses that it serves.
+    link: How the asked node speaks with it: `secure`, `plain` or `refused`. site: Where it is, if the cluster
+    is at several places.
+    """
+
+    OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
+
+    node: int
+    address: str
+    state: str
+    this_node: bool
+    is_leader: bool
+    name: str | None = None
+    seconds: float | None = None
+    since_at: str | None = None
+    reason: str | None = None
+    taken_back_s: int | None = None
+    profile: Mapping[str, str] | None = None
+    addresses: tuple[str, ...] = ()
+    link: str | None = None
+    site: str | None = None
+
+
+def node_states(
+    connection: Connection,
+    nodes: Sequence[NodeEntry],
+    standing: Collection[Reason],
+    leader: int | None,
+    profiles: Mapping[int, Profile],
+    served: Mapping[str, int | None],
+) -> tuple[NodeState, ...]:
+    """One answer for each node. `served` has the node of each public address."""
+    partial = _partially_online(connection, nodes)
+    left = seconds_left(connection, nodes, standing)
+    sites = node_sites(connection)
+    found = []
+    for node in nodes:
+        # The node is in its present state since the newest reason for one of its flags.
+        reasons = [
+            each for each in standing if each.pnn == node.pnn and each.kind not in (SUSPENDED, TROUBLE)
+        ]
+        newest = max(reasons, key=lambda each: each.wall_us, default=None)
+        found.append(
+            NodeState(
+                node=node.pnn,
+                address=node.address.host,
+                state="PARTIALLYONLINE" if node.pnn in partial else flag_names(NodeFlag(node.flags)),
+                this_node=node.pnn == connection.pnn,
+                is_leader=node.pnn == leader,
+                seconds=None if newest is None else round(time.time() - newest.wall_us / 1_000_000, 3),
+                since_at=None if newest is None else moment(newest.wall_us),
+                reason=None if newest is None else newest.text,
+                taken_back_s=left.get(node.pnn),
+                profile=dict(profiles[node.pnn].fields) if node.pnn in profiles else None,
+                link=link_to(connection, profiles, node.pnn),
+                site=sites.get(node.pnn),
+                addresses=tuple(address for address, pnn in served.items() if pnn == node.pnn),
+            )
+        )
+    return tuple(found)
+
+
+def link_to(connection: Connection, profiles: Mapping[int, Profile], pnn: int) -> str | None:
+    """How this node speaks with another one; None for itself, and without a link."""
+    return None if pnn == connection.pnn else link_of(profiles, connection.pnn, pnn)
+
+
+def _partially_online(connection: Connection, nodes: Iterable[NodeEntry]) -> set[int]:
+    """Healthy nodes that have an interface without a link.
+
+    Nodes that do not answer within PATIENCE_S are left out.
+    """
+    well = [node.pnn for node in nodes if not node.flags]
+    replies = connection.controls(Control.GET_IFACES, nodes=well, timeout_s=PATIENCE_S)
+    partial = set()
+    for pnn, reply in replies.items():
+        if reply.status == 0:
+            found: IfaceList = decode_reply(Control.GET_IFACES, reply.data)
+            if any(not iface.link_state for iface in found.ifaces):
+                partial.add(pnn)
+    return partial
+
+
+def seconds_left(
+    connection: Connection, nodes: Iterable[NodeEntry], standing: Iterable[Reason]
+) -> dict[int, int]:
+    """Seconds until the ban of each node ends, by pnn.
+
+    Nodes that come and go are banned for some seconds, too.
+    Nodes that cannot be reached, or do not answer within PATIENCE_S, are left out.
+    """
+    banned = [
+        node.pnn
+        for node in nodes
+        if node.flags & NodeFlag.BANNED and not node.flags & (NodeFlag.DISCONNECTED | NodeFlag.DELETED)
+    ]
+    if not banned:
+        return {}
+    since_us = {each.pnn: each.wall_us for each in standing if each.flags == NodeFlag.BANNED}
+    replies = connection.controls(Control.GET_BAN_STATE, nodes=banned, timeout_s=PATIENCE_S)
+    left = {}
+    for pnn, reply in replies.items():
+        if reply.status == 0 and pnn in since_us:
+            ban: BanState = decode_reply(Control.GET_BAN_STATE, reply.data)
+            if ban.time_s:
+                left[pnn] = max(0, round(ban.time_s + since_us[pnn] / 1_000_000 - time.time()))
+    return left

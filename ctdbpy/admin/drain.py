@@ -1,0 +1,345 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Take a node out of service without cutting off its clients: move its addresses away, wait, then stop it.
+
+    with Connection() as connection:
+        drain(connection, 2, on_progress=lambda progress: print(progress.text))
+        resume(connection, 2)
+
+The connection may be to any node of the cluster. First the clients of Samba's witness service are told to
+move, and the node is disabled. When its addresses and clients have gone, a recovery copies the records that
+the clients changed there to the other nodes. Then the node is stopped and no longer disabled, so
+`ctdb continue` is enough to bring it back.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from itertools import count
+from typing import Final
+
+from ctdbpy.admin import witness
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
+from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.packets import ReplyControl
+from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN, SRVID_TOOL_RANGE
+from ctdbpy.wire.structures import (
+    BanState,
+    NodeEntry,
+    PublicIp,
+    PublicIpList,
+    ServedConnections,
+    SrvidMessage,
+)
+
+#: How long clients have to leave, by default.
+CLIENTS_LIMIT_S: Final = 60.0
+#: Time limit for moving the addresses, and for stopping the node. Both take less than a second unless the
+#: cluster is busy.
+STEP_LIMIT_S: Final = 30.0
+#: Interval for repeating a request. A daemon loses requests that it forwards before it has links to others.
+_REPEAT_S: Final = 3.0
+#: A client that has moved ends its registration. Samba ends it 5 s after the notice in any case.
+_WITNESS_LIMIT_S: Final = 10.0
+_NAMES_MAX: Final = 5
+#: No node has this number of connections. A node that is asked with it answers at once.
+_UNKNOWN: Final = 0xFFFFFFFF
+
+_serial = count(1)
+
+
+class Step(Enum):
+    """The stage of draining or resuming a node."""
+
+    CHECKED = "checked"
+    ADDRESSES = "addresses"
+    CLIENTS = "clients"
+    STOPPING = "stopping"
+    DONE = "done"
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """What has just happened. `left` is the number of addresses or client connections that remain."""
+
+    step: Step
+    text: str
+    left: int = 0
+
+
+_Address = IPv4Address | IPv6Address
+_OnProgress = Callable[[Progress], None]
+
+
+def drain(
+    connection: Connection,
+    pnn: int,
+    *,
+    clients_limit_s: float = CLIENTS_LIMIT_S,
+    force: bool = False,
+    on_progress: _OnProgress = lambda _progress: None,
+) -> None:
+    """Move all addresses away from a node, wait for its clients to leave, and stop it.
+
+    Args:
+        force: Continue even if no other node can serve some address, if clients stay beyond the limit, or
+            if records that they changed would be lost.
+
+    Raises:
+        ClientError: The node cannot be drained; the text says why. If the first check fails, nothing has
+            changed. After a later failure the node stays disabled; it still serves its connected clients.
+    """
+    Drain(connection, pnn, on_progress).run(clients_limit_s, force=force)
+
+
+def resume(connection: Connection, pnn: int, *, on_progress: _OnProgress = lambda _progress: None) -> None:
+    """Undo a drain, finished or not, or a ban: the node takes part again and serves addresses.
+
+    Raises ClientError.
+    """
+    Drain(connection, pnn, on_progress).undo()
+
+
+class Drain:
+    """Drains or resumes one node."""
+
+    def __init__(self, connection: Connection, pnn: int, on_progress: _OnProgress) -> None:
+        self._connection = connection
+        self._pnn = pnn
+        self._on_progress = on_progress
+
+    # -- out ------------------------------------------------------------------------------------------
+
+    def run(self, clients_limit_s: float, *, force: bool) -> None:
+        """Drain the node: all steps in order."""
+        node = self._node()
+        if node.flags & NodeFlag.INACTIVE:
+            self._say(Step.DONE, f"node {self._pnn} is out of service already")
+            return
+        self._check_others(force=force)
+        self._move_witness_clients()
+        was_disabled = bool(node.flags & NodeFlag.PERMANENTLY_DISABLED)
+        if not was_disabled:
+            self._ask(Control.DISABLE_NODE)
+        self._wait_flags(NodeFlag.PERMANENTLY_DISABLED, NodeFlag.PERMANENTLY_DISABLED)
+        self._move_addresses(force=force)
+        self._wait_clients(clients_limit_s, force=force)
+        self._say(Step.STOPPING, f"node {self._pnn} is being stopped")
+        self._share_records(force=force)
+        self._ask(Control.STOP_NODE)
+        self._wait_flags(NodeFlag.STOPPED, NodeFlag.STOPPED)
+        if not was_disabled:
+            # `ctdb continue` does not enable the node, so do that now. It stays stopped.
+            self._ask(Control.ENABLE_NODE)
+        self._reallocate()
+        self._say(Step.DONE, f"node {self._pnn} is stopped, out of service")
+
+    def _check_others(self, *, force: bool) -> None:
+        """Check that other nodes can serve every address of this node."""
+        here = self._addresses()
+        others = [
+            node.pnn
+            for node in self._connection.ask(Control.GET_NODEMAP).nodes
+            if node.pnn != self._pnn and not node.flags
+        ]
+        if not others and not force:
+            raise ClientError(
+                f"cannot drain node {self._pnn}: no other node is healthy, so no node would serve clients; "
+                "use --force to drain it anyway"
+            )
+        elsewhere: set[str] = set()
+        for other in others:
+            reply = self._connection.control(
+                Control.GET_PUBLIC_IPS, destnode=other, flags=ControlFlag.PUBLIC_IP_ONLY_AVAILABLE
+            )
+            elsewhere |= {ip.address.host for ip in self._ips(reply)}
+        stranded = sorted(here - elsewhere)
+        if stranded and not force:
+            raise ClientError(
+                f"cannot drain node {self._pnn}: no other node can serve {_some(stranded)}; "
+                "use --force to drain it anyway"
+            )
+        self._say(Step.CHECKED, f"node {self._pnn} serves {len(here)} addresses", len(here))
+
+    def _move_witness_clients(self) -> None:
+        """Let the clients of Samba's witness service change to other nodes, while their connections work."""
+        if not witness.is_in_use(self._connection):
+            return
+        here = self._addresses()
+        others = [ip_address(each) for each in self._served() - here]
+        told: set[str] = set()
+        try:
+            for address in sorted(here):
+                if (target := _nearest(ip_address(address), others)) is not None:
+                    told |= witness.move_clients(address, str(target))
+            if told:
+                self._say(Step.CLIENTS, f"{len(told)} witness clients are told to use other nodes", len(told))
+            until_s, known = time.monotonic() + _WITNESS_LIMIT_S, _UNKNOWN
+            while told and told & witness.registrations(here) and time.monotonic() < until_s:
+                # The node answers when a client has left, or after a second.
+                if (served := self._connections(known)) is None or not (known := served.count):
+                    break
+        except ClientError as error:
+            self._say(Step.CLIENTS, f"witness clients are not moved first: {error}")
+
+    def _move_addresses(self, *, force: bool) -> None:
+        """Ask for takeover runs until the node has no addresses. A run that fails is repeated."""
+        moved = self._addresses()
+        until_s = time.monotonic() + STEP_LIMIT_S
+        while left := self._addresses():
+            if time.monotonic() >= until_s:
+                raise ClientError(
+                    f"cannot drain node {self._pnn}: it still serves {_some(sorted(left))} after "
+                    f"{STEP_LIMIT_S:g} s; it stays disabled. The leader's log says why"
+                )
+            self._say(Step.ADDRESSES, f"{len(left)} addresses are leaving node {self._pnn}", len(left))
+            self._reallocate()
+        nowhere = sorted(moved - self._served()) if not force else []
+        if nowhere:
+            raise ClientError(
+                f"cannot drain node {self._pnn}: no node serves {_some(nowhere)} now; the node stays disabled"
+            )
+        self._say(Step.ADDRESSES, f"node {self._pnn} serves no addresses any more")
+
+    def _wait_clients(self, limit_s: float, *, force: bool) -> None:
+        """Wait until no clients are connected. They take a moment to notice that their address has moved."""
+        until_s = time.monotonic() + limit_s
+        told = _UNKNOWN
+        # The node answers when the number changes, or after a second.
+        while (served := self._connections(told)) is not None and served.count:
+            if served.count != told:
+                told = served.count
+                self._say(Step.CLIENTS, f"{told} clients' connections are left on node {self._pnn}", told)
+            if time.monotonic() >= until_s:
+                names = _some([f"{each.src.host} to {each.dst.host}" for each in served.first])
+                text = f"{served.count} clients' connections ({names}) are left after {limit_s:g} s"
+                if force:
+                    self._say(Step.CLIENTS, f"{text}; they are cut off now", served.count)
+                    return
+                raise ClientError(
+                    f"cannot drain node {self._pnn}: {text}; it stays disabled, without addresses; "
+                    "use --force to cut them off"
+                )
+        if served is None:
+            text = f"node {self._pnn} does not report its clients: it does not run ctdbpyd"
+            self._say(Step.CLIENTS, text)
+        else:
+            self._say(Step.CLIENTS, f"node {self._pnn} has no clients any more")
+
+    def _share_records(self, *, force: bool) -> None:
+        """Start a recovery: it copies records whose newest version only this node has to all other nodes."""
+        try:
+            Cluster(self._connection, limit_s=STEP_LIMIT_S).recover(self._pnn)
+        except ClientError as error:
+            if not force:
+                raise ClientError(
+                    f"cannot drain node {self._pnn}: no other node has its newest records: {error}; "
+                    "it stays disabled, without addresses; use --force if they may be lost"
+                ) from error
+
+    # -- back -----------------------------------------------------------------------------------------
+
+    def undo(self) -> None:
+        """Unban, continue and enable the node, then let it serve addresses."""
+        node = self._node()
+        if node.flags & NodeFlag.BANNED:
+            self._connection.ask(Control.SET_BAN_STATE, BanState(self._pnn, 0), destnode=self._pnn)
+        if node.flags & NodeFlag.STOPPED:
+            self._ask(Control.CONTINUE_NODE)
+        if node.flags & NodeFlag.PERMANENTLY_DISABLED:
+            self._ask(Control.ENABLE_NODE)
+        out = NodeFlag.BANNED | NodeFlag.STOPPED | NodeFlag.PERMANENTLY_DISABLED
+        self._wait_flags(out, NodeFlag(0))
+        self._say(Step.STOPPING, f"node {self._pnn} is in service again")
+        self._reallocate()
+        self._say(Step.DONE, f"node {self._pnn} serves {len(self._addresses())} addresses")
+
+    # -- asking -----------------------------------------------------------------------------------------
+
+    def _node(self) -> NodeEntry:
+        for node in self._connection.ask(Control.GET_NODEMAP).nodes:
+            if node.pnn == self._pnn and not node.flags & NodeFlag.DELETED:
+                if node.flags & NodeFlag.DISCONNECTED:
+                    raise ClientError(f"cannot reach node {self._pnn}: it is disconnected")
+                return NodeEntry(node.pnn, node.flags, node.address)
+        raise ClientError(f"there is no node {self._pnn}")
+
+    def _ask(self, opcode: Control) -> None:
+        self._connection.ask(opcode, destnode=self._pnn)
+
+    def _wait_flags(self, mask: NodeFlag, wanted: NodeFlag) -> None:
+        """Wait until the connected daemon sees these flags on the node."""
+        until_s = time.monotonic() + STEP_LIMIT_S
+        while (flags := NodeFlag(self._node().flags) & mask) != wanted:
+            if time.monotonic() >= until_s:
+                raise ClientError(f"cannot wait longer for node {self._pnn}: its flags are {flags!r}")
+            # A flag change reaches the other daemons by a message. They have it by the end of a takeover run.
+            self._reallocate()
+
+    def _ips(self, reply: ReplyControl) -> tuple[PublicIp, ...]:
+        if reply.status != 0:
+            raise ClientError(f"cannot do GET_PUBLIC_IPS: {reply.error or f'status {reply.status}'}")
+        ips: PublicIpList = decode_reply(Control.GET_PUBLIC_IPS, reply.data)
+        return ips.ips
+
+    def _addresses(self) -> set[str]:
+        """The addresses that the node itself says it serves."""
+        ips = self._ips(self._connection.control(Control.GET_PUBLIC_IPS, destnode=self._pnn))
+        return {ip.address.host for ip in ips if ip.pnn == self._pnn}
+
+    def _served(self) -> set[str]:
+        """The addresses that healthy nodes say they serve."""
+        served: set[str] = set()
+        for node in self._connection.ask(Control.GET_NODEMAP).nodes:
+            if not node.flags:
+                ips = self._ips(self._connection.control(Control.GET_PUBLIC_IPS, destnode=node.pnn))
+                served |= {ip.address.host for ip in ips if ip.pnn == node.pnn}
+        return served
+
+    def _connections(self, known: int) -> ServedConnections | None:
+        reply = self._connection.control(Control.GET_CONNECTIONS, known, destnode=self._pnn)
+        if reply.status != 0:
+            return None
+        served: ServedConnections = decode_reply(Control.GET_CONNECTIONS, reply.data)
+        return served
+
+    def _reallocate(self) -> None:
+        """Ask the leader for a takeover run, and wait for its end."""
+        srvid = SRVID_TOOL_RANGE | (os.getpid() & 0xFFFFFF) << 32 | next(_serial) & 0xFFFFFFFF
+        connection = self._connection
+        connection.ask(Control.REGISTER_SRVID, srvid=srvid)
+        try:
+            until_s = time.monotonic() + STEP_LIMIT_S
+            request = SrvidMessage(connection.pnn, srvid).pack()
+            while (left_s := until_s - time.monotonic()) > 0:
+                connection.message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, request)
+                # The status in the answer does not matter: callers check the result.
+                if connection.message_to(srvid, timeout_s=min(left_s, _REPEAT_S)) is not None:
+                    return
+            raise ClientError(
+                f"cannot wait longer for a takeover run: none has ended within {STEP_LIMIT_S:g} s; node "
+                f"{self._pnn} stays as it is now. The leader's log says why"
+            )
+        finally:
+            connection.ask(Control.DEREGISTER_SRVID, srvid=srvid)
+
+    def _say(self, step: Step, text: str, left: int = 0) -> None:
+        self._on_progress(Progress(step, text, left))
+
+
+def _nearest(address: _Address, others: list[_Address]) -> _Address | None:
+    """The address with the longest common prefix, which the same clients most likely reach."""
+    alike = [each for each in others if each.version == address.version]
+    return min(alike, key=lambda each: int(each) ^ int(address), default=None)
+
+
+def _some(names: list[str]) -> str:
+    more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
+    return ", ".join(names[:_NAMES_MAX]) + more

@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Whether the cluster serves its clients, and what an administrator has to fix."""

@@ -1,0 +1,462 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Decides whether a cluster serves, and what an administrator has to do, from what its nodes report.
+
+`judge` is a pure function. `admin.health.snapshot` collects the facts for it. The tools, the metrics and the web pages
+only show the findings.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum, StrEnum
+from typing import Final
+
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.fences import WAITS_FOR_FENCING
+from ctdbpy.wire.mtu import WRONG_MTU
+from ctdbpy.wire.structures import Iface, NodeEntry, Reason
+
+#: Kinds of reasons that do not belong to a node flag.
+SUSPENDED: Final = "suspended"
+TROUBLE: Final = "trouble"
+#: Part of the leader's text if recoveries keep failing.
+FAILING: Final = "recoveries fail"
+#: Part of a node's text if it cannot lead for lack of the lock.
+NO_LOCK: Final = "cannot take cluster lock"
+#: Part of a node's text if it cannot take the lock, if that is slow, or if it lies on a local disk.
+_LOCK_IS_USELESS: Final = rf"{NO_LOCK}|cluster lock .*does not answer|not serve: cluster lock"
+#: Part of such a text if the nodes serve without the lock.
+_LOCK_IS_OPTIONAL: Final = "not needed to serve"
+#: Part of the leader's text while it waits for a node that may have newer persistent databases.
+STALE: Final = "databases may be stale"
+#: Matches the leader's text while it waits until a lost node is fenced.
+_FENCING: Final = WAITS_FOR_FENCING.format(pnn=r"(\d+)")
+#: A node's report if it keeps addresses that no client can reach.
+_NO_LINK: Final = "none of its public addresses has a link"
+#: Part of a remote node's text if it reaches no node of the main site.
+CUT_OFF: Final = "cut off from the main site"
+
+
+class Level(IntEnum):
+    """Severity. ERROR: clients cannot work. WARNING: an administrator should look."""
+
+    OK = 0
+    WARNING = 1
+    ERROR = 2
+
+
+class Cause(StrEnum):
+    """The subject of a finding, as one word for programs. Each has an alert in etc/prometheus."""
+
+    NO_SERVICE = "no_service"
+    ADDRESS_UNSERVED = "address_unserved"
+    NO_HEALTHY_NODE = "no_healthy_node"
+    NODE_SUSPENDED = "node_suspended"
+    NODE_DISCONNECTED = "node_disconnected"
+    NODE_BANNED = "node_banned"
+    NODE_STOPPED = "node_stopped"
+    NODE_DISABLED = "node_disabled"
+    NODE_UNHEALTHY = "node_unhealthy"
+    DATABASE_DAMAGED = "database_damaged"
+    TROUBLE = "trouble"
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A problem that an administrator should know, how to repair it, and the node or address concerned."""
+
+    level: Level
+    cause: Cause
+    text: str
+    repair: str = ""
+    node: int | None = None
+    address: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Sight:
+    """What one node knows about its cluster.
+
+    nodes: All nodes but deleted ones. reasons: Those that are valid now. events: Past events, oldest first.
+    is_recovering: A recovery has been under way for longer than one takes in a healthy cluster.
+    addresses: By public address, the node that serves it, or None.
+    interfaces: By address without a node, then by pnn: the interfaces that may carry it.
+    damaged: By name, what is wrong with persistent databases of this node (`pnn`).
+    links: By pnn, for nodes that were asked: by pnn of each other node, whether it is connected.
+    """
+
+    pnn: int
+    nodes: tuple[NodeEntry, ...]
+    reasons: tuple[Reason, ...] = ()
+    events: tuple[Reason, ...] = ()
+    leader: int | None = None
+    is_recovering: bool = False
+    addresses: Mapping[str, int | None] = field(default_factory=dict)
+    interfaces: Mapping[str, Mapping[int, tuple[Iface, ...]]] = field(default_factory=dict)
+    damaged: Mapping[str, str] = field(default_factory=dict)
+    links: Mapping[int, Mapping[int, bool]] = field(default_factory=dict)
+
+    def flags(self, pnn: int) -> NodeFlag:
+        """The flags of a node."""
+        return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
+
+    def reason(self, pnn: int, flag: NodeFlag) -> str:
+        """Why a node has a flag, "" if no reason is known."""
+        return next(
+            (
+                each.text
+                for each in self.reasons
+                if (each.pnn, each.flags) == (pnn, flag) and each.kind not in (SUSPENDED, TROUBLE)
+            ),
+            "",
+        )
+
+    def said(self, pnn: int, kind: str) -> list[str]:
+        """A node's own reports of this kind that do not belong to a flag."""
+        return [each.text for each in self.reasons if (each.pnn, each.kind) == (pnn, kind)]
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The findings, worst first. `text` is the result in one line."""
+
+    findings: tuple[Finding, ...]
+    summary: str
+
+    @property
+    def level(self) -> Level:
+        return self.findings[0].level if self.findings else Level.OK
+
+    @property
+    def text(self) -> str:
+        return f"{self.level.name}: {self.findings[0].text if self.findings else self.summary}"
+
+
+def judge(sight: Sight) -> Verdict:
+    """Look for all known problems. The worst come first, and causes before their consequences."""
+    findings = [finding for cause in CAUSES for finding in cause(sight)]
+    findings.sort(key=lambda finding: -finding.level)
+    return Verdict(tuple(findings), _summary(sight))
+
+
+def _summary(sight: Sight) -> str:
+    text = f"{_count(len(sight.nodes), 'node')} {'serves' if len(sight.nodes) == 1 else 'serve'}"
+    if sight.addresses:
+        text += f", and {_count(len(sight.addresses), 'public address')}"
+    return text
+
+
+# -- causes ------------------------------------------------------------------------------------------
+
+
+def _outage(sight: Sight) -> Iterator[Finding]:
+    """No reachable node serves records."""
+    present = [node for node in sight.nodes if not node.flags & NodeFlag.INACTIVE]
+    still = {node.pnn: sight.said(node.pnn, SUSPENDED) for node in present}
+    if present and not (sight.is_recovering or all(still.values())):
+        return
+    whys = [why for found in still.values() for why in found]
+    troubles = [text for node in present for text in sight.said(node.pnn, TROUBLE)]
+    # The asked node's own lock comes first.
+    locked = [
+        text
+        for text in sorted(troubles, key=lambda text: text not in sight.said(sight.pnn, TROUBLE))
+        if re.search(_LOCK_IS_USELESS, text) and _LOCK_IS_OPTIONAL not in text
+    ]
+    if fencing := [text for text in troubles if re.match(_FENCING, text)]:
+        whys, still = fencing, {}
+    elif stale := [text for text in troubles if STALE in text]:
+        whys, still = stale, {}
+    elif not present:
+        whys = ["all nodes that can be reached are stopped or banned"]
+    elif locked and (sight.leader is None or not (whys or any(FAILING in text for text in troubles))):
+        # A suspension names what began the outage. The lock is why it lasts.
+        still, whys = {}, [f"no node leads: {locked[0].removeprefix('this node does not serve: ')}"]
+    elif not whys:
+        failed = [event.text for event in sight.events if event.kind in ("recovery", "blame")]
+        # The leader's reason comes last, because the last one is shown: it is the most precise.
+        failed += [text for text in troubles if FAILING in text]
+        up = sum(not _is_gone(node) for node in sight.nodes)
+        if 2 * up <= len(sight.nodes) and sight.leader is None:
+            whys = [f"{up} of {len(sight.nodes)} nodes {'is' if up == 1 else 'are'} up, and no node leads"]
+        elif failed:
+            whys = [f"the recovery does not succeed: {failed[-1]}"]
+        elif sight.leader is not None:
+            whys = [f"leader {sight.leader} has not finished the recovery"]
+        else:
+            whys = ["no node leads"]
+    # If the asked node itself is suspended, its own reason is the most precise.
+    why = (still.get(sight.pnn) or whys)[0]
+    if present and (lost := _wrong_mtu(sight, sight.pnn)) and sight.leader is None:
+        why = lost
+    where = " here" if CUT_OFF in why else ""
+    if not where and any(map(_is_gone, sight.nodes)):
+        # Nodes that this one cannot reach may serve without it.
+        where = f", as far as node {sight.pnn} can see"
+    yield Finding(Level.ERROR, Cause.NO_SERVICE, f"no node serves{where}: {why}", _repair(sight, why))
+
+
+def _wrong_mtu(sight: Sight, pnn: int) -> str:
+    """A node's report of lost large packets, "" if it has none."""
+    return next((text for text in sight.said(pnn, TROUBLE) if WRONG_MTU in text), "")
+
+
+def _addresses(sight: Sight) -> Iterator[Finding]:
+    """Public addresses that no node serves although nodes are in service. One finding for each cause."""
+    if any(_outage(sight)):
+        return
+    by_cause: dict[tuple[str, str], list[str]] = {}
+    for address, pnn in sight.addresses.items():
+        if pnn is None:
+            by_cause.setdefault(why_nowhere(sight, address), []).append(address)
+    is_all = bool(sight.addresses) and all(pnn is None for pnn in sight.addresses.values())
+    for (why, repair), lost in by_cause.items():
+        named = lost[0] if len(lost) == 1 else f"{lost[0]} and {len(lost) - 1} more"
+        verb = "is" if len(lost) == 1 else "are"
+        level = Level.ERROR if is_all else Level.WARNING
+        text = f"{named} {verb} served by no node: {why}"
+        yield Finding(level, Cause.ADDRESS_UNSERVED, text, repair, address=lost[0])
+
+
+def _shared_fault(sight: Sight) -> Iterator[Finding]:
+    """Nodes keep the public addresses although they cannot serve them well, because no node is better."""
+    holders = sorted({pnn for pnn in sight.addresses.values() if pnn is not None})
+    keepers = [pnn for pnn in holders if sight.flags(pnn) == NodeFlag.UNHEALTHY]
+    if holders and all(_NO_LINK in sight.said(pnn, TROUBLE) for pnn in holders):
+        text = "no public address has a link; they stay where they are"
+        yield Finding(Level.ERROR, Cause.NO_SERVICE, text, "look at the switch of the public network")
+    elif keepers and all(node.flags for node in sight.nodes):
+        why = sight.reason(keepers[0], NodeFlag.UNHEALTHY)
+        text = "no node is healthy, so the public addresses stay where they are" + (f": {why}" if why else "")
+        repair = "repair what the nodes share; 'ctdbctl script status' shows more"
+        yield Finding(Level.ERROR, Cause.NO_HEALTHY_NODE, text, _hint(why) or repair)
+
+
+def why_nowhere(sight: Sight, address: str) -> tuple[str, str]:
+    """What keeps each node from serving an address, and how to repair that."""
+    #: By interface name and problem, the nodes concerned. So each problem is named once.
+    interfaces: dict[tuple[str, str], list[int]] = {}
+    whys: list[str] = []
+    for pnn, known in sorted(sight.interfaces.get(address, {}).items()):
+        if hindrance := _hindrance(sight, pnn):
+            whys.append(f"node {pnn} is {hindrance}")
+        elif all(not each.link_state for each in known):
+            for each in known:
+                interfaces.setdefault((each.name, _trouble_of(sight, pnn, each.name)), []).append(pnn)
+    whys = [f"interface {name} of {_named(pnns)} {what}" for (name, what), pnns in interfaces.items()] + whys
+    whys += [f"node {node.pnn} is {_hindrance(sight, node.pnn)}" for node in sight.nodes if _is_gone(node)]
+    if not whys:
+        return "it is being moved, or the nodes that could take it refuse it", "see the log of the leader"
+    return "; ".join(whys), _repair(sight, whys[0])
+
+
+def _trouble_of(sight: Sight, pnn: int, name: str) -> str:
+    """What is wrong with an interface: the node's own report if there is one, else that it has no link."""
+    prefix = f"interface {name} "
+    said = (text for text in sight.said(pnn, TROUBLE) if text.startswith(prefix))
+    return next(said, f"{prefix}has no link").removeprefix(prefix)
+
+
+def _named(pnns: Sequence[int]) -> str:
+    return f"node{'s' if len(pnns) > 1 else ''} {', '.join(map(str, pnns))}"
+
+
+def _is_gone(node: NodeEntry) -> bool:
+    return bool(node.flags & NodeFlag.DISCONNECTED)
+
+
+def _nodes(sight: Sight) -> Iterator[Finding]:
+    """Nodes that are disconnected, banned, stopped, disabled or unhealthy."""
+    for node in sight.nodes:
+        for flag, (what, repair) in _OF_FLAGS.items():
+            if node.flags & flag:
+                # Many reasons begin with the flag's own text. Do not repeat it.
+                why = sight.reason(node.pnn, flag).removeprefix(f"{what.removeprefix('is ')}: ")
+                text = f"node {node.pnn} {what}" + (f": {why}" if why else "")
+                repair = _hint(why) or repair.format(pnn=node.pnn)
+                cause = Cause(f"node_{_WORDS.get(flag) or str(flag.name).lower()}")
+                yield Finding(Level.WARNING, cause, text, repair, node=node.pnn)
+                # Lower flags in the table are consequences of this one.
+                break
+
+
+def _cut_links(sight: Sight) -> Iterator[Finding]:
+    """Two nodes do not reach each other, although a third one reaches both."""
+    addresses = {node.pnn: node.address.host for node in sight.nodes}
+    down = {
+        (min(pnn, other), max(pnn, other))
+        for pnn, links in sight.links.items()
+        for other, is_up in links.items()
+        if not is_up and other in addresses
+    }
+    for one, other in sorted(down):
+        if thirds := [pnn for pnn, links in sight.links.items() if links.get(one) and links.get(other)]:
+            text = (
+                f"the link between node {one} and node {other} is down, but node {min(thirds)} reaches both"
+            )
+            between = f"{addresses[one]} and {addresses[other]}"
+            repair = f"look for a firewall rule, a route or a switch that drops packets between {between}"
+            repair = _hint(_wrong_mtu(sight, one) or _wrong_mtu(sight, other)) or repair
+            yield Finding(Level.WARNING, Cause.TROUBLE, text, repair)
+
+
+def _suspended(sight: Sight) -> Iterator[Finding]:
+    """Nodes that are suspended while others serve."""
+    active = [node for node in sight.nodes if not node.flags & NodeFlag.INACTIVE]
+    still = [(node.pnn, why) for node in active for why in sight.said(node.pnn, SUSPENDED)]
+    if len(still) < len(active) and not sight.is_recovering:
+        for pnn, why in still:
+            text = f"node {pnn} is suspended: {why}"
+            yield Finding(Level.WARNING, Cause.NODE_SUSPENDED, text, _repair(sight, why), node=pnn)
+
+
+def _troubles(sight: Sight) -> Iterator[Finding]:
+    """Problems that nodes report although they serve. The same report of several nodes is one finding."""
+    by_text: dict[str, list[int]] = {}
+    outage = "".join(each.text for each in _outage(sight))
+    for node in sight.nodes:
+        for text in sight.said(node.pnn, TROUBLE):
+            # `_outage` reports the wait for newer databases, and for fencing.
+            if STALE not in text and not (re.match(_FENCING, text) and text in outage):
+                by_text.setdefault(text, []).append(node.pnn)
+    for text, pnns in by_text.items():
+        node_ = pnns[0] if len(pnns) == 1 else None
+        yield Finding(Level.WARNING, Cause.TROUBLE, f"{_named(pnns)}: {text}", _hint(text), node=node_)
+
+
+def _databases(sight: Sight) -> Iterator[Finding]:
+    """Persistent databases that cannot be used."""
+    for name, why in sight.damaged.items():
+        text = f"database '{name}' of node {sight.pnn} is damaged: {why}"
+        repair = "start a node that has a good copy, or restore a backup: 'ctdbctl db restore FILE'"
+        yield Finding(Level.WARNING, Cause.DATABASE_DAMAGED, text, repair, node=sight.pnn)
+
+
+#: Called in this order: causes come before their consequences.
+CAUSES: Final[tuple[Callable[[Sight], Iterable[Finding]], ...]] = (
+    _outage,
+    _shared_fault,
+    _addresses,
+    _suspended,
+    _nodes,
+    _cut_links,
+    _databases,
+    _troubles,
+)
+
+#: Flags that have another name than their cause.
+_WORDS: Final = {NodeFlag.PERMANENTLY_DISABLED: "disabled"}
+
+#: By flag, most serious first: the node's state, and what to do if the reason gives no better hint.
+_OF_FLAGS: Final = {
+    NodeFlag.DISCONNECTED: (
+        "cannot be reached",
+        "see whether ctdbpyd runs there; 'ctdbctl config check' looks at the network between the nodes",
+    ),
+    NodeFlag.BANNED: (
+        "is banned",
+        "repair what the reason names; the ban ends by itself, or with 'ctdbctl node unban {pnn}'",
+    ),
+    NodeFlag.STOPPED: ("is stopped", "run 'ctdbctl node resume {pnn}' to bring it back"),
+    NodeFlag.PERMANENTLY_DISABLED: (
+        "is disabled",
+        "run 'ctdbctl node enable {pnn}' to let it serve public addresses again",
+    ),
+    NodeFlag.UNHEALTHY: (
+        "is unhealthy",
+        "repair the service that the reason names; 'ctdbctl script status' on node {pnn} shows more",
+    ),
+}
+
+_CHECK_THE_LOCK: Final = "check the lock's file system or service"
+
+#: Patterns in the texts of reasons, and how to repair what they name.
+_HINTS: Final = (
+    (r"of \d+ nodes (is|are) up", "start ctdbpyd on the other nodes, or repair their network"),
+    (
+        r"cannot be reached holds the cluster lock",
+        "repair the private network; that node may still serve, and if it does not, switch it off",
+    ),
+    (
+        STALE,
+        "start ctdbpyd there; to go on without its last changes, run 'ctdbctl db accept-stale'",
+    ),
+    (
+        r"replaced copies are kept",
+        "'ctdbctl db kept' lists the files; restore or repeat what is missing, then run 'ctdbctl db dismiss'",
+    ),
+    (
+        WRONG_MTU,
+        "set one MTU on the private interfaces of these nodes, and no smaller one on their switch ports",
+    ),
+    (
+        CUT_OFF,
+        "repair the line; if the main site is lost for good, see 'ctdbctl cluster promote --help'",
+    ),
+    (
+        r"what nodes need to serve",
+        "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
+    ),
+    (r"reaches neither other nodes nor clients", "look at the cables, cards and switches of that node"),
+    (
+        r"cluster lock.*(mount the cluster file system|lies on a disk of this host)",
+        "mount the cluster file system on that node",
+    ),
+    (
+        r"cluster lock.*(no answer within|has not answered for)",
+        f"{_CHECK_THE_LOCK}; if it is only slow, raise 'cluster lock timeout'",
+    ),
+    (r"cluster lock.*daemon has been stalled", "see in that node's log what has stalled its daemon"),
+    (
+        r"cluster lock.*(is free|take it as well|holds it|the same on all nodes|names none)",
+        "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",
+    ),
+    (r"cluster lock", _CHECK_THE_LOCK),
+    (r"UDP port \d+ is blocked", "open that UDP port between the private addresses of the nodes"),
+    (
+        r" 4379|blocked",
+        "start ctdbpyd there, or open TCP and UDP port 4379; 'ctdbctl config check' names a firewall's rule",
+    ),
+    (r"interface \S+ .*has no link", "look at its cable and switch"),
+    (
+        r"interface \S+ .*does not exist",
+        "correct the interface in the public addresses, then 'ctdbctl ip reload'",
+    ),
+    (r"link broke|flap", "look at the cable, card, switch port and duplex setting of its private network"),
+    (r"[Nn]o space left|disk is full|is used to \d+ %", "make room on that file system"),
+    (r"has just started", "wait for its first 'monitor' event; if that takes long, see its log"),
+    (r"another machine", "take the address off that machine, or out of the public addresses"),
+)
+
+
+def _hint(why: str) -> str:
+    if fencing := re.match(_FENCING, why):
+        return (
+            f"repair the fence device if it fails; or make sure that node {fencing[1]} is off, then run "
+            f"'ctdbctl node confirm-off {fencing[1]}'"
+        )
+    return next((repair for pattern, repair in _HINTS if re.search(pattern, why)), "")
+
+
+def _repair(sight: Sight, why: str) -> str:
+    gone = [node.pnn for node in sight.nodes if _is_gone(node)]
+    repair = _hint(why)
+    if gone and repair == _HINTS[0][1]:
+        return f"start ctdbpyd on {_named(gone)}, or repair the network"
+    return repair or "see 'ctdbctl why' and the log of the leader"
+
+
+def _hindrance(sight: Sight, pnn: int) -> str:
+    """Why a node may serve no public address, as one word; "" if it may."""
+    flags = sight.flags(pnn)
+    for flag, words in _OF_FLAGS.items():
+        if flags & flag:
+            return "not reachable" if flag is NodeFlag.DISCONNECTED else words[0].removeprefix("is ")
+    return "suspended" if sight.said(pnn, SUSPENDED) else ""
+
+
+def _count(number: int, what: str) -> str:
+    plural = f"{what}es" if what.endswith("s") else f"{what}s"
+    return f"{number} {what if number == 1 else plural}"

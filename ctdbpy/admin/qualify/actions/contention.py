@@ -1,0 +1,123 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Loops in which hands of all nodes want the same lock, and change what it protects."""
+
+from __future__ import annotations
+
+import mmap
+import os
+import struct
+import time
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from ctdbpy.admin.qualify.actions import locking
+from ctdbpy.admin.qualify.actions.state import State, wait_until
+
+_COUNTER: Final = struct.Struct("<Q")
+#: A loop gives up if a lock does not come within this time.
+_LOCK_LIMIT_S: Final = 10.0
+
+
+def clock(_state: State) -> float:
+    """This host's monotonic clock."""
+    return time.monotonic()
+
+
+def wall_clock(_state: State) -> float:
+    """This host's time since 1970."""
+    return time.time()
+
+
+def take_turns(
+    state: State, *, file: str, seconds: float, hold_s: float, pause_s: float = 0.0
+) -> dict[str, list[float]]:
+    """Hold the lock again and again, for `hold_s` each time.
+
+    Returns for each turn its begin and end on this host's clock, and how long this hand waited for the lock.
+    The lock was certainly held from begin to end.
+    """
+    fd = state.file(file)
+    begins: list[float] = []
+    ends: list[float] = []
+    waits: list[float] = []
+    over_s = time.monotonic() + seconds
+    while time.monotonic() < over_s:
+        waits.append(locking.wait_for_lock(fd, "write", 0, 1, _LOCK_LIMIT_S))
+        begins.append(time.monotonic())
+        wait_until(begins[-1] + hold_s)
+        ends.append(time.monotonic())
+        locking.set_lock(fd, "none", 0, 1)
+        if pause_s:
+            wait_until(time.monotonic() + pause_s)
+    return {"begins": begins, "ends": ends, "waits": waits}
+
+
+def count(
+    state: State, *, file: str, seconds: float, mapped: bool = False, pause_s: float = 0.0
+) -> dict[str, int | float]:
+    """Add 1 to the number in a file, behind a lock, again and again. Returns how often, and how long it took.
+
+    The file stays open, and with `mapped` also its mapping.
+    """
+    fd = state.file(file)
+    mapping = mmap.mmap(fd, mmap.PAGESIZE) if mapped else None
+    done = 0
+    began_s = time.monotonic()
+    while time.monotonic() < began_s + seconds:
+        locking.wait_for_lock(fd, "write", 0, 1, _LOCK_LIMIT_S)
+        if mapping is not None:
+            (number,) = _COUNTER.unpack_from(mapping)
+            _COUNTER.pack_into(mapping, 0, number + 1)
+            mapping.flush()
+        else:
+            (number,) = _COUNTER.unpack(os.pread(fd, _COUNTER.size, 0))
+            os.pwrite(fd, _COUNTER.pack(number + 1), 0)
+        locking.set_lock(fd, "none", 0, 1)
+        done += 1
+        if pause_s:
+            wait_until(time.monotonic() + pause_s)
+    return {"count": done, "seconds": time.monotonic() - began_s}
+
+
+def counted(_state: State, *, file: str) -> int:
+    """The number in a file, opened anew and read behind the lock."""
+    with open(file, "r+b", buffering=0) as stream:
+        locking.wait_for_lock(stream.fileno(), "write", 0, 1, _LOCK_LIMIT_S)
+        return int(_COUNTER.unpack(stream.read(_COUNTER.size))[0])
+
+
+def append(state: State, *, file: str, seconds: float, name: str, pause_s: float = 0.0) -> int:
+    """Append lines to a file, each behind a lock of another file. Returns how many."""
+    lock = state.file(f"{file}.lock")
+    fd = os.open(file, os.O_WRONLY | os.O_APPEND)
+    done = 0
+    over_s = time.monotonic() + seconds
+    try:
+        while time.monotonic() < over_s:
+            locking.wait_for_lock(lock, "write", 0, 1, _LOCK_LIMIT_S)
+            os.write(fd, f"{name} {done}\n".encode())
+            locking.set_lock(lock, "none", 0, 1)
+            done += 1
+            if pause_s:
+                wait_until(time.monotonic() + pause_s)
+    finally:
+        os.close(fd)
+    return done
+
+
+def appended(_state: State, *, file: str) -> dict[str, int]:
+    """How many different whole lines each hand has in the file; under "" those that are damaged."""
+    found: dict[str, set[str]] = {"": set()}
+    with open(file, "rb") as stream:
+        for number, line in enumerate(stream):
+            name, _blank, rest = line.decode(errors="replace").partition(" ")
+            if rest.endswith("\n") and rest[:-1].isdecimal():
+                found.setdefault(name, set()).add(rest)
+            else:
+                found[""].add(str(number))
+    return {name: len(lines) for name, lines in found.items()}
+
+
+DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+    each.__name__: each for each in (clock, wall_clock, take_turns, count, counted, append, appended)
+}

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What a node says about itself: versions, mount, limits, kernel settings, clock, disks."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import stat
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from ctdbpy.admin.qualify.actions.disks import heartbeat_limit
+from ctdbpy.admin.qualify.actions.multipath import paths_of
+from ctdbpy.admin.qualify.actions.state import State, wait_until
+from ctdbpy.admin.qualify.saved_reports import keep
+from ctdbpy.admin.qualify.versions import mount_facts, versions
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ConfigError
+from ctdbpy.host.process import realtime
+
+_SETTINGS: Final = (
+    *("net.ipv4.ip_nonlocal_bind", "net.ipv4.conf.all.arp_ignore", "net.ipv4.conf.all.arp_announce"),
+    *("net.netfilter.nf_conntrack_max", "net.netfilter.nf_conntrack_count", "fs.lease-break-time"),
+)
+#: The return value of adjtimex(2) if nothing keeps the clock right.
+_TIME_ERROR: Final = 5
+_TIMEX_BYTES: Final = 512
+
+
+def facts(_state: State, *, path: str) -> dict[str, Any]:
+    """Everything that can be read at once."""
+    paths = Paths.from_environment(os.environ)
+    return {
+        "versions": versions(),
+        "mount": mount_facts(path),
+        "settings": {name: found for name in _SETTINGS if (found := _setting(name)) is not None},
+        "signals": _signals(),
+        "daemon": _daemon(paths.pidfile),
+        "wall_s": time.time(),
+        "clock_is_kept": ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES)) != _TIME_ERROR,
+        "disks": _disks_below(path),
+        "heartbeat_limit_s": heartbeat_limit(),
+        "state_directory": _present(paths.persistent.parent),
+        **_configured(paths),
+    }
+
+
+def priority(_state: State) -> dict[str, str]:
+    """Try what the daemon does when it starts. Returns what failed, with advice. Changes this hand only."""
+    tried = {"memory": realtime.lock_memory(), "precedence": realtime.take_precedence()}
+    return {name: outcome.text for name, outcome in tried.items() if not outcome.done}
+
+
+def sync_times(_state: State, *, directory: str, count: int, every_s: float) -> list[float]:
+    """Write and sync a small file again and again. Returns the seconds that each sync took."""
+    path = f"{directory}/.ctdbpy-qualify-{os.getpid()}"
+    took = []
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        os.unlink(path)  # So nothing is left, even if this process is killed.
+        for number in range(count):
+            os.pwrite(fd, os.urandom(4096), number % 16 * 4096)
+            began_s = time.monotonic()
+            os.fsync(fd)
+            took.append(time.monotonic() - began_s)
+            if every_s:
+                wait_until(time.monotonic() + every_s)
+    finally:
+        os.close(fd)
+    return took
+
+
+def keep_report(_state: State, *, text: str, name: str) -> None:
+    """Store the report of the run on this node."""
+    keep(text, name)
+
+
+def _disks_below(path: str) -> list[dict[str, str | float]]:
+    """The disks that carry a file or a block device, none if it is missing."""
+    try:
+        found = os.stat(path)
+    except OSError:
+        return []
+    return paths_of(found.st_rdev if stat.S_ISBLK(found.st_mode) else found.st_dev)
+
+
+def _present(path: Path) -> str:
+    """The path, or the nearest directory above it that exists."""
+    return str(next(each for each in (path, *path.parents) if each.is_dir()))
+
+
+def _setting(name: str) -> int | None:
+    try:
+        return int(Path("/proc/sys", *name.split(".")).read_text())
+    except (OSError, ValueError):
+        return None
+
+
+def _signals() -> dict[str, int]:
+    """Real-time signals that wait for the processes of this user, and how many may wait."""
+    for line in Path("/proc/self/status").read_text().splitlines():
+        if line.startswith("SigQ:"):
+            waiting, _, most = line.split()[1].partition("/")
+            return {"waiting": int(waiting), "most": int(most)}
+    return {}
+
+
+def _daemon(pidfile: Path) -> dict[str, int] | None:
+    """How the daemon of this node runs, None if there is none."""
+    with suppress(OSError, ValueError):
+        pid = int(pidfile.read_text())
+        words = Path(f"/proc/{pid}/status").read_text().split()
+        locked_kb = int(words[words.index("VmLck:") + 1])
+        return {
+            "locked_kb": locked_kb,
+            "nice": os.getpriority(os.PRIO_PROCESS, pid),
+            "policy": os.sched_getscheduler(pid),
+        }
+    return None
+
+
+def _configured(paths: Paths) -> dict[str, Any]:
+    # Imported here because that takes half of a worker's time to start, and only this hand needs it.
+    from ctdbpy.config.configuration import load
+    from ctdbpy.config.schema.nodes import PORT_DEFAULT
+
+    try:
+        configuration = load(paths)
+    except ConfigError:
+        return {"lock": "", "port": PORT_DEFAULT}
+    settings = configuration.settings
+    return {
+        "lock": settings.lock or "",
+        "port": configuration.port,
+        "fence_disks": _disks_below(settings.disk_heartbeat) if settings.disk_heartbeat else [],
+        "fence_threshold": settings.disk_threshold,
+    }
+
+
+DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+    each.__name__: each for each in (facts, priority, sync_times, keep_report)
+}

@@ -1,0 +1,191 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Single steps on files: locks, data, names, attributes."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import time
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from ctdbpy.admin.qualify.actions import locking
+from ctdbpy.admin.qualify.actions.state import State, wait_until
+
+#: How often to look for something that another node has changed.
+_LOOK_EVERY_S: Final = 0.01
+
+
+def make(_state: State, *, file: str, text: str = "", size: int = 0) -> None:
+    """Create or replace a file with this text, or with zeros, and close it."""
+    fd = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    try:
+        os.write(fd, text.encode())
+        if size:
+            os.ftruncate(fd, size)
+    finally:
+        os.close(fd)
+
+
+def make_many(_state: State, *, directory: str, count: int) -> None:
+    """Create empty files with the names 0, 1 and so on."""
+    for number in range(count):
+        os.close(os.open(f"{directory}/{number}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+
+
+def make_directory(_state: State, *, path: str) -> None:
+    os.mkdir(path, 0o700)
+
+
+def remove(_state: State, *, path: str) -> None:
+    """Remove a file, or a directory with everything in it."""
+    if os.path.isdir(path) and not os.path.islink(path):
+        shutil.rmtree(path)
+    else:
+        os.unlink(path)
+
+
+def names(_state: State, *, path: str) -> list[str]:
+    """The names in a directory."""
+    return sorted(os.listdir(path))
+
+
+# -- locks -----------------------------------------------------------------------------------------
+
+
+def lock(
+    state: State,
+    *,
+    file: str,
+    start: int = 0,
+    length: int = 1,
+    kind: str = "write",
+    limit_s: float = 5.0,
+    smbd: bool = False,
+) -> float:
+    """Wait for a lock. Returns the seconds that it took."""
+    return locking.wait_for_lock(state.file(file), kind, start, length, limit_s, smbd=smbd)
+
+
+def try_lock(
+    state: State, *, file: str, start: int = 0, length: int = 1, kind: str = "write", smbd: bool = False
+) -> bool:
+    """Take a lock if it is free."""
+    return locking.try_lock(state.file(file), kind, start, length, smbd=smbd)
+
+
+def try_locks(state: State, *, files: list[str]) -> int:
+    """Try to lock each of these files. Returns how many locks were free."""
+    return sum(locking.try_lock(state.file(each), "write", 0, 1) for each in files)
+
+
+def unlock(state: State, *, file: str, start: int = 0, length: int = 1, smbd: bool = False) -> None:
+    locking.set_lock(state.file(file), "none", start, length, smbd=smbd)
+
+
+def is_locked(state: State, *, file: str, start: int = 0, length: int = 1) -> bool:
+    """Whether another process holds a lock there."""
+    return locking.is_held(state.file(file), start, length)
+
+
+# -- data ------------------------------------------------------------------------------------------
+
+
+def write(state: State, *, file: str, text: str, sync: bool = False) -> None:
+    """Write at the beginning of a file, which stays open."""
+    os.pwrite(state.file(file), text.encode(), 0)
+    if sync:
+        os.fsync(state.file(file))
+
+
+def read_open(state: State, *, file: str, size: int) -> str:
+    """Read the beginning of a file that stays open from one call to the next."""
+    return os.pread(state.file(file), size, 0).decode(errors="replace")
+
+
+def read(_state: State, *, file: str) -> str | None:
+    """Open a file, read all of it and close it. None if there is no such file."""
+    try:
+        with open(file, "rb") as stream:
+            return stream.read().decode(errors="replace")
+    except FileNotFoundError:
+        return None
+
+
+def await_text(
+    state: State, *, file: str, text: str | None, limit_s: float, is_open: bool = False
+) -> float | None:
+    """Read a file until it has this text; None waits for its end. Returns the seconds, None on timeout."""
+    began_s = time.monotonic()
+    while True:
+        # Before the read: one that is slow, but right, has seen no old data.
+        now_s = time.monotonic()
+        found = read_open(state, file=file, size=len(text or "")) if is_open else read(state, file=file)
+        if found == text:
+            return now_s - began_s
+        if now_s - began_s > limit_s:
+            return None
+        wait_until(now_s + _LOOK_EVERY_S)
+
+
+def await_size(_state: State, *, file: str, size: int, limit_s: float) -> float | None:
+    """Ask for a file's size until it is this one. Returns the seconds, None on timeout."""
+    began_s = time.monotonic()
+    while True:
+        try:
+            found = os.stat(file).st_size
+        except FileNotFoundError:
+            found = -1
+        now_s = time.monotonic()
+        if found == size:
+            return now_s - began_s
+        if now_s - began_s > limit_s:
+            return None
+        wait_until(now_s + _LOOK_EVERY_S)
+
+
+# -- attributes ------------------------------------------------------------------------------------
+
+
+def status(_state: State, *, path: str) -> dict[str, int]:
+    """Numbers by which Samba knows a file."""
+    found, system = os.stat(path), os.statvfs(path)
+    return {"device": found.st_dev, "inode": found.st_ino, "fsid": system.f_fsid}
+
+
+def set_attribute(_state: State, *, path: str, name: str, value: str) -> None:
+    """Set an extended attribute. The value is in hexadecimal digits."""
+    os.setxattr(path, name, bytes.fromhex(value))
+
+
+def attribute(_state: State, *, path: str, name: str) -> str | None:
+    """An extended attribute in hexadecimal digits, None if the file does not have it."""
+    try:
+        return os.getxattr(path, name).hex()
+    except OSError as error:
+        if error.errno == errno.ENODATA:
+            return None
+        raise
+
+
+DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+    each.__name__: each
+    for each in (
+        *(
+            make,
+            make_many,
+            make_directory,
+            remove,
+            names,
+            lock,
+            try_lock,
+            try_locks,
+            unlock,
+            is_locked,
+            write,
+            read_open,
+        ),
+        *(read, await_text, await_size, status, set_attribute, attribute),
+    )
+}

@@ -1,0 +1,60 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Cuts a node off from the network, to see what the file system makes of its locks."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from ctdbpy.admin.qualify.actions.nfs import nfs_unlock
+from ctdbpy.admin.qualify.actions.state import State, wait_until
+from ctdbpy.errors import HostError
+from ctdbpy.host.ip.nftables import Nftables
+
+TABLE: Final = "inet ctdbpy_qualify"
+_CUT: Final = f"""
+table {TABLE} {{
+    chain arriving {{
+        type filter hook input priority -300
+        iifname != "lo" drop
+    }}
+    chain leaving {{
+        type filter hook output priority -300
+        oifname != "lo" drop
+    }}
+}}
+"""
+#: The cut begins this late, so that the answer still leaves the host.
+BEGIN_S: Final = 0.3
+
+
+def cut_off(state: State, *, seconds: float) -> None:
+    """Drop all packets from and to other hosts for some time. Returns before that begins.
+
+    A process of its own does it. It ends the cut whatever happens to the worker and its login.
+    """
+    try:
+        # Find out now whether that is allowed. A later error could not be reported.
+        Nftables().run(f"add table {TABLE}\ndelete table {TABLE}")
+    except HostError as error:
+        raise OSError(0, str(error)) from error
+    if os.fork() == 0:
+        try:
+            os.setsid()
+            # With the hand's line open here, the worker could not notice the hand's end.
+            os.closerange(0, 1024)
+            packets = Nftables()
+            wait_until(time.monotonic() + BEGIN_S)
+            packets.run(_CUT)
+            try:
+                wait_until(time.monotonic() + seconds)
+            finally:
+                packets.run(f"delete table {TABLE}")
+            nfs_unlock(state)
+        finally:
+            os._exit(0)
+
+
+DEEDS: Final[Mapping[str, Callable[..., object]]] = {"cut_off": cut_off}

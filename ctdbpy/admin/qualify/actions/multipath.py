@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""How long the shared disks of this host may be silent while iSCSI and multipath repair a path.
+
+A host on OCFS2 resets itself if it cannot write its heartbeat for longer than its threshold allows. So the
+threshold has to be longer than this.
+
+Source: `multipathd show maps format` of multipath-tools, libmultipath/print.c; sysfs, as in
+`ctdbpy.admin.qualify.actions.disks`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.admin.qualify.actions.disks import disks_of
+
+_SYS: Final = Path("/sys")
+_LIMIT_S: Final = 5.0
+#: multipathd checks a path at least once in this time, unless its configuration says otherwise.
+_POLLING_S: Final = 5.0
+_FOR_EVER: Final = float("inf")
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """A disk, and after how many seconds the host uses another path to it, or reports an error.
+
+    queue_s: how much longer multipath keeps requests while no path is left; infinite if it never gives up.
+    """
+
+    disk: str
+    path_s: float
+    queue_s: float = 0.0
+    parts: str = ""
+
+    @property
+    def covered_s(self) -> float:
+        """The part of the wait that has an end, so that a threshold can cover it."""
+        return self.path_s + (0.0 if self.queue_s == _FOR_EVER else self.queue_s)
+
+
+def shared_disks(sys: Path = _SYS, queues: Mapping[str, float] | None = None) -> list[Wait]:
+    """All disks of this host that come by iSCSI or have several paths. A disk counts once, with its paths."""
+    tops = [
+        place
+        for place in sorted((sys / "block").glob("*"))
+        if not any((place / "holders").glob("*")) and (place / "dev").exists()
+    ]
+    return waits((_number(place / "dev") for place in tops), sys, queues)
+
+
+def waits(devices: Iterable[int], sys: Path = _SYS, queues: Mapping[str, float] | None = None) -> list[Wait]:
+    """The waits of these devices. Local disks are left out."""
+    queues = multipath_queues() if queues is None else queues
+    found = []
+    for device in devices:
+        paths = list(disks_of(device, sys))
+        place = (sys / "dev" / "block" / f"{os.major(device)}:{os.minor(device)}").resolve()
+        maps = list(_maps(place))
+        if not maps and not any("recovery_s" in each for each in paths):
+            continue
+        command_s = max((float(each.get("timeout_s", 0)) for each in paths), default=0.0)
+        session_s = max((float(each.get("recovery_s", 0)) for each in paths), default=0.0)
+        parts = [f"{command_s:g} s for a SCSI command"] * bool(command_s)
+        if session_s > 0:
+            parts.append(f"{session_s:g} s for a lost iSCSI session")
+        queue_s = max((queues.get(each, 0.0) for each in maps), default=0.0)
+        if 0 < queue_s < _FOR_EVER:
+            parts.append(f"{queue_s:g} s in multipath's queue")
+        path_s = command_s + max(session_s, 0.0)
+        # A session that never reports its loss is as bad as a queue without an end.
+        found.append(Wait(place.name, path_s, _FOR_EVER if session_s < 0 else queue_s, " + ".join(parts)))
+    return found
+
+
+def paths_of(
+    device: int, sys: Path = _SYS, queues: Mapping[str, float] | None = None
+) -> list[dict[str, str | float]]:
+    """As `disks_of`, with queue_s: how long multipath keeps requests while no path is left.
+
+    A queue without an end is left out: no threshold covers it, and it does not delay the change of a path.
+    """
+    queue_s = sum(each.covered_s - each.path_s for each in waits([device], sys, queues))
+    return [{**disk, "queue_s": queue_s} for disk in disks_of(device, sys)]
+
+
+def multipath_queues() -> dict[str, float]:
+    """For how many seconds each multipath map keeps requests without a path. Empty without multipathd."""
+    program = shutil.which("multipathd")
+    if program is None:
+        return {}
+    said = _ask([program, "show", "maps", "raw", "format", "%d %Q"])
+    polling = re.search(r"^\s*polling_interval\s+\"?(\d+)", _ask([program, "show", "config"]), re.MULTILINE)
+    return parse_queues(said, float(polling[1]) if polling else _POLLING_S)
+
+
+def parse_queues(said: str, polling_s: float) -> dict[str, float]:
+    """Lines such as `dm-0 12 chk`, `dm-1 on` and `dm-2 off`."""
+    found = {}
+    for line in said.splitlines():
+        name, _, queue = line.strip().partition(" ")
+        number, _, unit = queue.strip().partition(" ")
+        if queue.strip() == "on":
+            found[name] = _FOR_EVER
+        elif number.isdecimal():
+            found[name] = float(number) * (polling_s if unit == "chk" else 1.0)
+    return found
+
+
+def _maps(place: Path) -> Iterator[str]:
+    """The multipath devices at or below a block device."""
+    if (place / "partition").exists():
+        place = place.parent
+    try:
+        if (place / "dm" / "uuid").read_text().startswith("mpath-"):
+            yield place.name
+    except OSError:
+        pass
+    for below in sorted((place / "slaves").glob("*")):
+        yield from _maps(below.resolve())
+
+
+def _number(path: Path) -> int:
+    major, _, minor = path.read_text().strip().partition(":")
+    return os.makedev(int(major), int(minor))
+
+
+def _ask(argv: list[str]) -> str:
+    try:
+        done = subprocess.run(argv, capture_output=True, text=True, errors="replace", timeout=_LIMIT_S)
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return done.stdout if done.returncode == 0 else ""

@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Races for names: hands of all nodes do the same to a name at the same moment, and only one may succeed."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from ctdbpy.admin.qualify.actions.state import State, wait_until
+
+
+def race_to_create(_state: State, *, directory: str, begin_s: float, step_s: float, rounds: int) -> list[int]:
+    """Create one file in each round, exclusively. Returns the rounds in which this hand created it."""
+    won = []
+    for number in range(rounds):
+        wait_until(begin_s + number * step_s)
+        try:
+            os.close(os.open(f"{directory}/{number}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+        except FileExistsError:
+            continue
+        won.append(number)
+    return won
+
+
+def race_to_rename(
+    _state: State, *, directory: str, name: str, begin_s: float, step_s: float, rounds: int
+) -> list[int]:
+    """Give the file of each round a name of one's own. Returns the rounds in which that succeeded."""
+    won = []
+    for number in range(rounds):
+        wait_until(begin_s + number * step_s)
+        try:
+            os.rename(f"{directory}/{number}", f"{directory}/{number}.{name}")
+        except FileNotFoundError:
+            continue
+        won.append(number)
+    return won
+
+
+def replace(_state: State, *, file: str, seconds: float, pause_s: float) -> int:
+    """Replace a file by rename, again and again. Returns how often."""
+    done = 0
+    over_s = time.monotonic() + seconds
+    while time.monotonic() < over_s:
+        with open(f"{file}.new", "w") as stream:
+            stream.write(f"{done:08}")
+        os.rename(f"{file}.new", file)
+        done += 1
+        if pause_s:
+            wait_until(time.monotonic() + pause_s)
+    return done
+
+
+def find_always(_state: State, *, file: str, seconds: float, pause_s: float) -> dict[str, int]:
+    """Open a file that is being replaced, again and again. Counts how often it was missing or incomplete."""
+    found = {"looks": 0, "missing": 0, "incomplete": 0}
+    over_s = time.monotonic() + seconds
+    while time.monotonic() < over_s:
+        found["looks"] += 1
+        try:
+            with open(file) as stream:
+                found["incomplete"] += len(stream.read()) != 8
+        except FileNotFoundError:
+            found["missing"] += 1
+        if pause_s:
+            wait_until(time.monotonic() + pause_s)
+    return found
+
+
+DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+    each.__name__: each for each in (race_to_create, race_to_rename, replace, find_always)
+}

@@ -1,0 +1,35 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What a hand keeps from one deed to the next, and how it waits until a given time."""
+
+from __future__ import annotations
+
+import os
+import select
+import socket
+import time
+from dataclasses import dataclass, field
+
+from ctdbpy.host.files.inotify import Inotify
+from ctdbpy.net.rpc.nfs3 import Lock
+
+
+@dataclass(slots=True)
+class State:
+    """Open files by path, sockets by name, the directory that is watched, and a lock at the NFS server."""
+
+    files: dict[str, int] = field(default_factory=dict)
+    sockets: dict[str, socket.socket] = field(default_factory=dict)
+    watch: Inotify | None = None
+    nfs_lock: Lock | None = None
+
+    def file(self, path: str) -> int:
+        """The descriptor of a file. It is opened for reading and writing at first use, and stays open."""
+        if path not in self.files:
+            self.files[path] = os.open(path, os.O_RDWR)
+        return self.files[path]
+
+
+def wait_until(moment_s: float) -> None:
+    """Wait until this time of the monotonic clock."""
+    while (left_s := moment_s - time.monotonic()) > 0:
+        select.select([], [], [], left_s)

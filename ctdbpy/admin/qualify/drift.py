@@ -1,0 +1,91 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""When the cluster has last passed the tests, and what is different on its nodes since then."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.admin.commands.cluster import ClusterStatus, Qualification
+from ctdbpy.admin.qualify import saved_reports
+from ctdbpy.admin.qualify.report import Report, Verdict
+from ctdbpy.admin.qualify.versions import mount_facts, versions
+
+#: These files change whenever a package is installed.
+_PACKAGE_LISTS: Final = (
+    "/var/lib/dpkg/status",
+    "/var/lib/rpm/rpmdb.sqlite",
+    "/usr/lib/sysimage/rpm/rpmdb.sqlite",
+)
+#: What the daemons of other nodes say about themselves, and its name in reports.
+_TOLD: Final = {"kernel": "kernel", "version": "ctdbpy release"}
+
+#: By number, what each node of the present cluster says about itself. It may be nothing.
+Profiles = Mapping[int, Mapping[str, str]]
+
+
+@dataclass(frozen=True, slots=True)
+class LastPass:
+    """The last whole run, if it was about a file system that is still there."""
+
+    report: Report
+    changes: tuple[str, ...]
+
+    @property
+    def text(self) -> str:
+        """One sentence for people."""
+        when = datetime.fromtimestamp(self.report.tested_at).strftime("%Y-%m-%d %H:%M")
+        if self.report.verdict is not Verdict.QUALIFIED:
+            why = "'ctdbctl qualify --last' says why"
+            return f"{self.report.path} is {self.report.verdict} (tested on {when}): {why}"
+        changes = f"; since then: {'; '.join(self.changes)}. Test again" if self.changes else ""
+        return f"{self.report.path} was qualified on {when}{changes}"
+
+
+def with_qualification(status: ClusterStatus) -> ClusterStatus:
+    """Add the last run to a status of this node, and a note about it."""
+    found = last_pass(status.this_node, {node.node: node.profile or {} for node in status.nodes})
+    return status if found is None else with_pass(status, found)
+
+
+def with_pass(status: ClusterStatus, found: LastPass) -> ClusterStatus:
+    """Add this run to a status."""
+    tested_at = datetime.fromtimestamp(found.report.tested_at, UTC).isoformat(timespec="seconds")
+    told = Qualification(found.report.path, found.report.verdict.value, tested_at, found.changes, found.text)
+    return replace(status, qualification=told, notes=(*status.notes, found.text))
+
+
+def last_pass(pnn: int, nodes: Profiles) -> LastPass | None:
+    """What this node, `pnn`, knows about the last run. None if there was none."""
+    report = next((each for each in saved_reports.reports() if each.is_whole), None)
+    return None if report is None else LastPass(report, tuple(_changes(report, pnn, nodes)))
+
+
+def _changes(report: Report, pnn: int, nodes: Profiles) -> Iterator[str]:
+    tested = {node.pnn: node for node in report.nodes}
+    if new := sorted(set(nodes) - set(tested)):
+        yield f"node {', '.join(map(str, new))} {'is' if len(new) == 1 else 'are'} new"
+    if pnn in tested:
+        # Asking for the versions of packages takes a while, so look first whether any was installed.
+        before, now = dict(tested[pnn].versions), versions(with_packages=_has_new_packages(report.tested_at))
+        before |= {f"mount {name}": value for name, value in tested[pnn].mount.items()}
+        now |= {f"mount {name}": value for name, value in mount_facts(report.path).items()}
+        yield from _differences(before, now)
+    for other, told in sorted(nodes.items()):
+        if other != pnn and other in tested:
+            known = {name: told[field] for field, name in _TOLD.items() if told.get(field)}
+            yield from (f"node {other}: {each}" for each in _differences(tested[other].versions, known))
+
+
+def _differences(before: Mapping[str, str], now: Mapping[str, str]) -> Iterator[str]:
+    for name, value in now.items():
+        if before.get(name) != value:
+            yield f"{name} {value or 'none'} instead of {before.get(name) or 'none'}"
+
+
+def _has_new_packages(tested_at: float) -> bool:
+    return any(os.stat(path).st_mtime > tested_at for path in _PACKAGE_LISTS if Path(path).exists())

@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The file with which a program, or an administrator's laptop, proves to the API who it is.
+
+`ctdbctl api grant` makes it: PEM blocks with the cluster's authority, and either a certificate with its
+key, or a line `Token: …`. The file alone gives the role, so only its owner may read it.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.config.parsing.files import decode_text
+from ctdbpy.errors import ClientError, ConfigError
+
+#: Environment variable with the path of the file.
+VARIABLE: Final = "CTDBPY_CREDENTIALS"
+_DEFAULT: Final = "~/.config/ctdbpy/credentials.pem"
+_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z ]+)-----.*?-----END \1-----\n?", re.DOTALL)
+_TOKEN: Final = re.compile(r"^[ \t]*Token:[ \t]*(\S+)[ \t]*$", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    """authority: The certificate that signs those of the nodes. The others are "" if they are not used."""
+
+    authority: str
+    certificate: str = ""
+    key: str = ""
+    token: str = ""
+
+    def text(self, about: str) -> str:
+        """The content of the file. about: A line for its reader."""
+        token = f"Token: {self.token}\n" if self.token else ""
+        return f"{about}\n{token}{self.key}{self.certificate}{self.authority}"
+
+    @classmethod
+    def parse(cls, text: str, source: str) -> Credentials:
+        """Read the content of such a file. Raises ClientError."""
+        # Mail programs and terminals indent lines, and add blanks or empty lines.
+        text = "".join(f"{line.strip()}\n" for line in text.splitlines() if line.strip())
+        blocks = [(found[1], found[0]) for found in _BLOCK.finditer(text)]
+        certificates = [block for kind, block in blocks if kind == "CERTIFICATE"]
+        key = next((block for kind, block in blocks if kind.endswith("PRIVATE KEY")), "")
+        token = _TOKEN.search(text)
+        if not certificates or (len(certificates) > 1) != bool(key) or not (key or token):
+            raise ClientError(
+                f"cannot use '{source}': it has no credentials for the API; make some on a node: "
+                "'ctdbctl api grant NAME'"
+            )
+        return cls(certificates[-1], certificates[0] if key else "", key, token[1] if token else "")
+
+    @classmethod
+    def read(cls, path: str | os.PathLike[str] | None = None) -> Credentials:
+        """Read the file at `path`, or at CTDBPY_CREDENTIALS, or in the user's configuration.
+
+        Raises ClientError.
+        """
+        chosen = Path(path or os.environ.get(VARIABLE) or _DEFAULT).expanduser()
+        try:
+            text = decode_text(chosen.read_bytes(), str(chosen), is_secret=True)
+        except ConfigError as error:
+            raise ClientError(str(error)) from None
+        except OSError as error:
+            raise ClientError(
+                f"cannot read the credentials in '{chosen}': {error.strerror}; make them on a node with "
+                f"'ctdbctl api grant NAME', and copy them there, or name the file in {VARIABLE}"
+            ) from None
+        return cls.parse(text, str(chosen))

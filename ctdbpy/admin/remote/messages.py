@@ -1,0 +1,181 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Turns commands and answers into the API's messages and back.
+
+Fields of answers, arguments of commands and fields of messages have the same names, so one function serves
+them all. `tests/unit/api/test_schema.py` holds them to it.
+"""
+
+from __future__ import annotations
+
+import gzip
+from collections.abc import Callable, Mapping
+from dataclasses import fields
+from functools import cache
+from types import UnionType
+from typing import Any, Final, TypeVar, Union, get_args, get_origin, get_type_hints
+
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from google.protobuf.message import Message
+
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.table import COMMANDS, Command, method_name
+from ctdbpy.admin.remote.schema import SCHEMA
+from ctdbpy.errors import ClientError
+
+A = TypeVar("A", bound=Answer)
+
+PACKAGE: Final = "ctdbpy.api.v1"
+REQUEST_ID: Final = "request_id"
+
+
+def _load() -> descriptor_pool.DescriptorPool:
+    pool = descriptor_pool.DescriptorPool()
+    files = descriptor_pb2.FileDescriptorSet.FromString(gzip.decompress(bytes.fromhex(SCHEMA)))
+    for file in files.file:
+        pool.AddSerializedFile(file.SerializeToString())
+    return pool
+
+
+#: All services and messages.
+POOL: Final = _load()
+
+#: By command: the path of its method.
+PATHS: Final[Mapping[Command, str]] = {
+    command: f"/{PACKAGE}.{service}/{method_name(command)}"
+    for service, commands in COMMANDS.items()
+    for command in commands
+}
+
+
+@cache
+def message_class(name: str) -> type[Message]:
+    """The class of a message, by its full name, or by its name in our package."""
+    descriptor = POOL.FindMessageTypeByName(name if "." in name else f"{PACKAGE}.{name}")
+    if hasattr(message_factory, "GetMessageClass"):
+        return message_factory.GetMessageClass(descriptor)
+    # protobuf before 4.22, as in Debian 12 and 13.
+    factory: Any = message_factory.MessageFactory(POOL)
+    made: type[Message] = factory.GetPrototype(descriptor)
+    return made
+
+
+def new_message(name: str, **facts: Any) -> Any:
+    """A message with these fields. protobuf has no types for them."""
+    make: Any = message_class(name)
+    return make(**facts)
+
+
+def request_class(command: Command) -> type[Message]:
+    """The message with the arguments of a command."""
+    service, _, method = PATHS[command][1:].partition("/")
+    return message_class(POOL.FindServiceByName(service).methods_by_name[method].input_type.full_name)
+
+
+@cache
+def answer_type(command: Command) -> type[Answer]:
+    """The answer of a command."""
+    found: type[Answer] = get_type_hints(command)["return"]
+    return found
+
+
+# -- to messages --------------------------------------------------------------------------------------
+
+
+def request_of(command: Command, facts: Mapping[str, object], request_id: str = "") -> Message:
+    """The request for a command with these arguments."""
+    message = request_class(command)()
+    try:
+        _fill(message, facts)
+    except ValueError as error:
+        raise ClientError(f"cannot send this to the API: {error}") from None
+    if request_id:
+        setattr(message, REQUEST_ID, request_id)
+    return message
+
+
+def message_of(answer: Answer) -> Message:
+    """An answer as a message."""
+    message = message_class(type(answer).__name__)()
+    _fill(message, {field.name: getattr(answer, field.name) for field in fields(answer)})
+    return message
+
+
+def _fill(message: Message, facts: Mapping[str, object]) -> None:
+    for name, value in facts.items():
+        match value:
+            case None:
+                pass
+            case Answer():
+                part = getattr(message, name)
+                part.SetInParent()
+                _fill(part, {field.name: getattr(value, field.name) for field in fields(value)})
+            case tuple() | list():
+                parts = getattr(message, name)
+                for each in value:
+                    if isinstance(each, Answer):
+                        _fill(parts.add(), {field.name: getattr(each, field.name) for field in fields(each)})
+                    else:
+                        parts.append(each)
+            case Mapping():
+                getattr(message, name).update(value)
+            case _:
+                setattr(message, name, value)
+
+
+# -- from messages ------------------------------------------------------------------------------------
+
+
+def facts_of(command: Command, request: Message) -> dict[str, Any]:
+    """The arguments of a command that a request has. Others keep their defaults."""
+    return {
+        name: _value(kind, getattr(request, name))
+        for name, kind in _arguments(command).items()
+        if _is_set(request, name)
+    }
+
+
+def answer_of(kind: type[A], message: Message) -> A:
+    """The answer that a message carries."""
+    hints: Mapping[str, Any] = _hints(kind)  # type: ignore[arg-type]  # mypy takes `kind` for its instances
+    facts = {
+        name: _value(each, getattr(message, name)) if _is_set(message, name) else None
+        for name, each in hints.items()
+    }
+    return kind(**facts)
+
+
+@cache
+def _arguments(command: Callable[..., Any]) -> dict[str, Any]:
+    hints = get_type_hints(command)
+    return {name: _plain(hint) for name, hint in list(hints.items())[1:] if name != "return"}
+
+
+@cache
+def _hints(kind: Callable[..., Answer]) -> dict[str, Any]:
+    hints = get_type_hints(kind)
+    return {field.name: _plain(hints[field.name]) for field in fields(kind)}  # type: ignore[arg-type]
+
+
+def _plain(hint: Any) -> Any:
+    """The type without `| None`."""
+    if get_origin(hint) in (Union, UnionType):
+        return next(each for each in get_args(hint) if each is not type(None))
+    return hint
+
+
+def _is_set(message: Message, name: str) -> bool:
+    try:
+        return message.HasField(name)
+    except ValueError:
+        # Lists, and fields without a presence of their own, always have a value.
+        return True
+
+
+def _value(kind: Any, raw: Any) -> Any:
+    if isinstance(kind, type) and issubclass(kind, Answer):
+        return answer_of(kind, raw)
+    if get_origin(kind) is tuple:
+        return tuple(_value(get_args(kind)[0], each) for each in raw)
+    if get_origin(kind) is not None:
+        return dict(raw)
+    return raw

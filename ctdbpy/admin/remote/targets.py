@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""How a client reaches the API, and what an error of the API means."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+import grpc
+
+from ctdbpy.admin.remote.credentials import Credentials
+from ctdbpy.admin.remote.messages import message_class
+from ctdbpy.errors import ClientError
+
+PORT: Final = 4380
+#: Certificates of all nodes have this name. So a node may be reached by any address.
+SERVER_NAME: Final = "ctdbpy-api"
+PROBLEM: Final = "ctdbpy-problem-bin"
+
+#: A lost node is noticed after KEEPALIVE_MS and KEEPALIVE_WAIT_MS, also while nothing happens.
+KEEPALIVE_MS: Final = 2_000
+KEEPALIVE_WAIT_MS: Final = 1_000
+
+#: A host that a stream cannot reach within this time is left for the next one.
+READY_S: Final = 2.0
+
+#: An order is sent this often to the same host if the connection is lost.
+ORDER_TRIES: Final = 3
+#: In the initial metadata of a stream of events: the position at which it begins.
+POSITION: Final = "ctdbpy-position"
+
+OPTIONS: Final[Sequence[tuple[str, Any]]] = (
+    ("grpc.keepalive_time_ms", KEEPALIVE_MS),
+    ("grpc.keepalive_timeout_ms", KEEPALIVE_WAIT_MS),
+    # The same for newer releases of gRPC.
+    ("grpc.http2.ping_timeout_ms", KEEPALIVE_WAIT_MS),
+    # Without these two, gRPC waits for minutes between its questions.
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.http2.min_sent_ping_interval_without_data_ms", KEEPALIVE_MS),
+    ("grpc.initial_reconnect_backoff_ms", 200),
+    ("grpc.max_reconnect_backoff_ms", 1_000),
+    ("grpc.max_receive_message_length", 64 << 20),
+    ("grpc.enable_http_proxy", 0),
+)
+
+
+class ApiError(ClientError):
+    """The API could not do what was asked.
+
+    code: One word for programs (`Problem` in answers.proto). reason, repair: What is wrong, and what to do.
+    """
+
+    def __init__(self, code: str, reason: str, repair: str = "") -> None:
+        super().__init__(f"{reason}; {repair}" if repair else reason)
+        self.code = code
+        self.reason = reason
+        self.repair = repair
+
+
+def address_of(host: str) -> str:
+    """The address for gRPC: `HOST`, `HOST:PORT`, `[2001:db8::1]:PORT` or `unix:PATH`."""
+    if host.startswith("unix:"):
+        return host
+    if host.count(":") > 1 and not host.startswith("["):
+        host = f"[{host}]"
+    has_port = host.rpartition(":")[2].isdecimal() and not host.endswith("]") and ":" in host
+    return host if has_port else f"{host}:{PORT}"
+
+
+def security(credentials: Credentials) -> tuple[grpc.ChannelCredentials, Sequence[tuple[str, Any]]]:
+    """What gRPC needs for an encrypted channel."""
+    made = grpc.ssl_channel_credentials(
+        credentials.authority.encode(),
+        credentials.key.encode() or None,
+        credentials.certificate.encode() or None,
+    )
+    return made, (*OPTIONS, ("grpc.ssl_target_name_override", SERVER_NAME))
+
+
+def metadata(credentials: Credentials | None) -> tuple[tuple[str, str], ...]:
+    """What goes with each request."""
+    if credentials is None or not credentials.token:
+        return ()
+    return (("authorization", f"Bearer {credentials.token}"),)
+
+
+def begin_of(initial: Iterable[tuple[str, str | bytes]] | None) -> str:
+    """The position at which a stream of events begins; "" from an older release."""
+    return next((str(value) for key, value in initial or () if key == POSITION), "")
+
+
+def error_of(error: grpc.RpcError, host: str) -> ClientError:
+    """The error of a call, with its reason and repair."""
+    assert isinstance(error, grpc.Call | grpc.aio.AioRpcError)
+    for key, value in error.trailing_metadata() or ():
+        if key == PROBLEM:
+            problem: Any = message_class("Problem").FromString(
+                value if isinstance(value, bytes) else value.encode()
+            )
+            return ApiError(problem.code, problem.reason, problem.repair)
+    match error.code():
+        case grpc.StatusCode.UNAVAILABLE:
+            return unreachable([host], str(error.details()))
+        case grpc.StatusCode.DEADLINE_EXCEEDED:
+            return ApiError("time_up", f"cannot get an answer from the API at {host}: time is up")
+        case code:
+            return ApiError(str(code.name).lower(), f"cannot ask the API at {host}: {error.details()}")
+
+
+def unreachable(hosts: Sequence[str], why: str = "no answer") -> ApiError:
+    """The error if no host answers."""
+    return ApiError(
+        "unreachable",
+        f"cannot reach the API at {', '.join(hosts)}: {why}",
+        "see whether ctdbpy-api runs there and listens on the network, and whether the credentials are for "
+        "this cluster",
+    )

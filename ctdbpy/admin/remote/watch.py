@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Follows the changes of an exported directory, for a cache. It connects again whatever has happened.
+
+Source: docs/changes.md.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import threading
+import time
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+import grpc
+
+from ctdbpy.admin.remote.blocking import credentials_for
+from ctdbpy.admin.remote.clocks import OtherClock
+from ctdbpy.admin.remote.credentials import Credentials
+from ctdbpy.admin.remote.messages import PACKAGE, message_class, new_message
+from ctdbpy.admin.remote.targets import OPTIONS, address_of, error_of, metadata, security, unreachable
+from ctdbpy.errors import ClientError
+
+_RETRY_S: Final = 0.5
+_CHECK_S: Final = 0.25
+
+
+@dataclass(frozen=True, slots=True)
+class Notice:
+    """What has changed, and how far a cache may rely on the stream.
+
+    inodes: Files whose content or attributes have changed, and directories whose names have.
+    has_gap: Earlier changes may be missing. The stream covers only what the cache asks from now on.
+    is_complete: Every change between the last gap and `as_of_s` has been told. If not, `reason` says why.
+    as_of_s: On this computer's `time.monotonic()`. root: The inode of the directory, 0 if it is unknown.
+    """
+
+    inodes: tuple[int, ...] = ()
+    has_gap: bool = True
+    is_complete: bool = False
+    as_of_s: float = 0.0
+    reason: str = ""
+    root: int = 0
+
+
+class Follower:
+    """Iterate over it for notices, at least two a second while a node answers. Errors arrive as notices, too.
+
+    hosts, credentials: As for `Client`; the role `view` is enough. path: The directory on the nodes.
+    silence_s: The next host is asked if one is silent for so long, or is out of touch with its cluster.
+
+    Raises ClientError if the credentials cannot be read.
+    """
+
+    def __init__(
+        self,
+        hosts: Sequence[str],
+        path: str,
+        *,
+        credentials: str | os.PathLike[str] | Credentials | None = None,
+        silence_s: float = 5.0,
+    ) -> None:
+        assert hosts, "give at least one host"
+        self._hosts = (hosts,) if isinstance(hosts, str) else tuple(hosts)
+        self._request = new_message("ChangesFollowRequest", path=path)
+        self._given = credentials
+        self._credentials = credentials_for(self._hosts, credentials)
+        self._silence_s = silence_s
+        self._closed = threading.Event()
+        #: Since when the follower waits for the server. Infinity while the caller works on a notice.
+        self._waiting_s = float("inf")
+
+    def close(self) -> None:
+        """End the iteration. Any thread may call this."""
+        self._closed.set()
+
+    def __iter__(self) -> Generator[Notice, None, None]:
+        for host in itertools.cycle(self._hosts):
+            try:
+                with self._connect(host) as channel:
+                    yield from self._follow(channel)
+            except grpc.RpcError as error:
+                if not self._closed.is_set():
+                    is_silent = error.code() is grpc.StatusCode.CANCELLED
+                    yield Notice(reason=str(unreachable([host]) if is_silent else error_of(error, host)))
+            if self._closed.wait(_RETRY_S):
+                return
+            # A cache runs for longer than a grant lasts, so the file may have been replaced.
+            with suppress(ClientError):
+                self._credentials = credentials_for(self._hosts, self._given)
+
+    def _connect(self, host: str) -> grpc.Channel:
+        if self._credentials is None or host.startswith("unix:"):
+            return grpc.insecure_channel(address_of(host), _patient(OPTIONS))
+        encrypted, options = security(self._credentials)
+        return grpc.secure_channel(address_of(host), encrypted, _patient(options))
+
+    def _follow(self, channel: grpc.Channel) -> Iterator[Notice]:
+        useful_s = self._waiting_s = time.monotonic()
+        # The server's clock begins with our request. Counting from here errs on the safe side.
+        clock = OtherClock(0.0, useful_s)
+        call: Any = channel.unary_stream(
+            f"/{PACKAGE}.Changes/Follow",
+            request_serializer=type(self._request).SerializeToString,
+            response_deserializer=message_class("Notice").FromString,
+        )(self._request, metadata=metadata(self._credentials))
+        ended = threading.Event()
+        threading.Thread(target=self._guard, args=(call, ended), name="follower", daemon=True).start()
+        try:
+            for told in call:
+                now_s, self._waiting_s = time.monotonic(), float("inf")
+                sent_s = clock.here_s(told.sent_s, now_s)
+                as_of_s = sent_s - told.age_s if told.is_complete else 0.0
+                yield Notice(
+                    tuple(told.inodes), told.has_gap, told.is_complete, as_of_s, told.reason, told.root
+                )
+                self._waiting_s = time.monotonic()
+                if not told.ask_elsewhere:
+                    useful_s = now_s
+                elif len(self._hosts) > 1 and now_s - useful_s > self._silence_s:
+                    return
+        finally:
+            ended.set()
+            call.cancel()
+
+    def _guard(self, call: Any, ended: threading.Event) -> None:
+        """Cancel the call when the follower is closed, or the server is silent."""
+        while not ended.wait(_CHECK_S):
+            if self._closed.is_set() or time.monotonic() - self._waiting_s > self._silence_s:
+                call.cancel()
+                return
+
+
+def _patient(options: Sequence[tuple[str, Any]]) -> list[tuple[str, Any]]:
+    """The options without gRPC's pings: on a busy long line their short limit would end good streams."""
+    kept = [each for each in options if "keepalive" not in each[0] and "ping" not in each[0]]
+    return [*kept, ("grpc.use_local_subchannel_pool", 1)]

@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Turns errors into gRPC's: a status for every client, and a code, a reason and a repair for programs."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import grpc
+
+from ctdbpy.admin.commands.databases import Conflict
+from ctdbpy.admin.remote.messages import new_message
+from ctdbpy.admin.remote.targets import PROBLEM
+from ctdbpy.api.authorization import NoEntry, RoleTooLow
+from ctdbpy.api.event_stream import EventsLost
+from ctdbpy.api.idempotency import IdUsed, Unsure
+from ctdbpy.api.operations import Busy
+from ctdbpy.client.connection import NoDaemon, Refused, TimeUp
+from ctdbpy.client.databases import Unknown
+from ctdbpy.errors import ClientError, CtdbpyError
+
+Code = grpc.StatusCode
+
+
+class Incomplete(ClientError):
+    """Records may be missing in a traverse."""
+
+
+#: By kind of error, the most special first: gRPC's status, the code, and the repair if the text has none.
+_ROWS: Final[tuple[tuple[type[Exception], grpc.StatusCode, str, str], ...]] = (
+    (NoEntry, Code.UNAUTHENTICATED, "no_credentials", "make some on a node: 'ctdbctl api grant NAME'"),
+    (RoleTooLow, Code.PERMISSION_DENIED, "role_too_low", "ask an administrator for a higher role"),
+    (EventsLost, Code.OUT_OF_RANGE, "events_lost", "begin without a position"),
+    (IdUsed, Code.ALREADY_EXISTS, "request_id_used", "use a new id for each request"),
+    (Unsure, Code.ABORTED, "unsure", "look at the cluster first"),
+    (Incomplete, Code.ABORTED, "incomplete", "ask again"),
+    (Conflict, Code.ABORTED, "conflict", "read the records again"),
+    (Busy, Code.RESOURCE_EXHAUSTED, "busy", "try again later"),
+    (NoDaemon, Code.UNAVAILABLE, "no_daemon", "start ctdbpyd on this node, or ask another one"),
+    (TimeUp, Code.DEADLINE_EXCEEDED, "time_up", "see 'ctdbctl why', and ask again"),
+    (Unknown, Code.NOT_FOUND, "not_found", "see 'ctdbctl db list'"),
+    (Refused, Code.FAILED_PRECONDITION, "refused", "see 'ctdbctl why' and the log of the node"),
+    (ValueError, Code.INVALID_ARGUMENT, "wrong_request", "see the comments in ctdbpy/api/v1"),
+    (CtdbpyError, Code.FAILED_PRECONDITION, "cannot", "see 'ctdbctl why'"),
+    (Exception, Code.INTERNAL, "defect", "the journal of ctdbpy-api has the details; please report them"),
+)
+#: gRPC refuses longer metadata, and the caller would get no reason at all.
+_TEXT_MAX: Final = 1000
+
+
+async def fail(context: Any, error: Exception) -> None:
+    """End a call with this error. Does not return."""
+    status, code, repair = next(row[1:] for row in _ROWS if isinstance(error, row[0]))
+    text = str(error) if isinstance(error, CtdbpyError | ValueError) else f"{type(error).__name__} in the API"
+    reason, _, hint = text.partition("; ")
+    reason, repair = _cut(reason), _cut(hint or repair)
+    problem = new_message("Problem", code=code, reason=reason, repair=repair)
+    await context.abort(status, f"{reason}; {repair}", ((PROBLEM, problem.SerializeToString()),))
+
+
+def _cut(text: str) -> str:
+    return text if len(text) <= _TEXT_MAX else f"{text[:_TEXT_MAX]}…"

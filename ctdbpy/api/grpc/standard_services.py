@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""gRPC's standard services: whether the server is well, and what it can do (reflection)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any, Final
+
+import grpc
+from google.protobuf.message import Message
+
+from ctdbpy.admin.commands.table import COMMANDS
+from ctdbpy.admin.remote.messages import PACKAGE, POOL, message_class, new_message
+
+_SERVING: Final = 1
+_NOT_SERVING: Final = 2
+_SERVICE_UNKNOWN: Final = 3
+_NOT_FOUND: Final = 5
+_LOOK_S: Final = 1.0
+_REFLECTIONS: Final = ("grpc.reflection.v1", "grpc.reflection.v1alpha")
+
+
+def service_names() -> list[str]:
+    """All services of this server."""
+    own = [f"{PACKAGE}.{name}" for name in (*COMMANDS, "Changes")]
+    return [*own, "grpc.health.v1.Health", *(f"{each}.ServerReflection" for each in _REFLECTIONS)]
+
+
+# -- health -------------------------------------------------------------------------------------------
+
+
+class _Health:
+    """The server itself, the service "", always serves. Our services do so while the daemon answers."""
+
+    def __init__(self, has_daemon: Callable[[], Awaitable[bool]]) -> None:
+        self._has_daemon = has_daemon
+
+    async def check(self, request: Any, context: Any) -> Any:
+        found = await self._of(request.service)
+        if found.status == _SERVICE_UNKNOWN:
+            await context.abort(grpc.StatusCode.NOT_FOUND, f"there is no service '{request.service}'")
+        return found
+
+    async def watch(self, request: Any, _context: Any) -> AsyncIterator[Message]:
+        told = None
+        while True:
+            if (found := await self._of(request.service)) != told:
+                told = found
+                yield found
+            await asyncio.sleep(_LOOK_S)
+
+    async def _of(self, service: str) -> Any:
+        status = _SERVING
+        if service and service not in service_names():
+            status = _SERVICE_UNKNOWN
+        elif service.startswith(PACKAGE) and not await self._has_daemon():
+            status = _NOT_SERVING
+        return new_message("grpc.health.v1.HealthCheckResponse", status=status)
+
+
+# -- reflection ---------------------------------------------------------------------------------------
+
+
+def _reflect(package: str, request: Any) -> Any:
+    name = f"{package}.ServerReflectionResponse"
+    answer = new_message(name, valid_host=request.host, original_request=request)
+    try:
+        match request.WhichOneof("message_request"):
+            case "list_services":
+                for name in service_names():
+                    answer.list_services_response.service.add(name=name)
+            case "file_by_filename":
+                file = POOL.FindFileByName(request.file_by_filename)
+                answer.file_descriptor_response.file_descriptor_proto.append(file.serialized_pb)
+            case "file_containing_symbol":
+                file = _file_of(request.file_containing_symbol)
+                answer.file_descriptor_response.file_descriptor_proto.append(file.serialized_pb)
+            case _:
+                raise KeyError("there are no extensions")
+    except KeyError as error:
+        answer.error_response.error_code = _NOT_FOUND
+        answer.error_response.error_message = str(error.args[0])
+    return answer
+
+
+def _file_of(symbol: str) -> Any:
+    """The file that defines a symbol. Raises KeyError."""
+    service, _, method = symbol.rpartition(".")
+    # Not every release of protobuf finds methods by itself.
+    if service in service_names() and method in POOL.FindServiceByName(service).methods_by_name:
+        symbol = service
+    return POOL.FindFileContainingSymbol(symbol)
+
+
+def standard_handlers(has_daemon: Callable[[], Awaitable[bool]]) -> list[grpc.GenericRpcHandler]:
+    """The handlers of both services."""
+    request = message_class("grpc.health.v1.HealthCheckRequest")
+    response = message_class("grpc.health.v1.HealthCheckResponse")
+    codecs: Any = {
+        "request_deserializer": request.FromString,
+        "response_serializer": response.SerializeToString,
+    }
+    health = _Health(has_daemon)
+    handlers = [
+        grpc.method_handlers_generic_handler(
+            "grpc.health.v1.Health",
+            {
+                "Check": grpc.unary_unary_rpc_method_handler(health.check, **codecs),
+                "Watch": grpc.unary_stream_rpc_method_handler(health.watch, **codecs),
+            },
+        )
+    ]
+    return handlers + [_reflection(package) for package in _REFLECTIONS]
+
+
+def _reflection(package: str) -> grpc.GenericRpcHandler:
+    async def answer(requests: AsyncIterator[Any], _context: Any) -> AsyncIterator[Message]:
+        async for request in requests:
+            yield _reflect(package, request)
+
+    method = grpc.stream_stream_rpc_method_handler(
+        answer,
+        request_deserializer=message_class(f"{package}.ServerReflectionRequest").FromString,
+        response_serializer=message_class(f"{package}.ServerReflectionResponse").SerializeToString,
+    )
+    return grpc.method_handlers_generic_handler(
+        f"{package}.ServerReflection", {"ServerReflectionInfo": method}
+    )

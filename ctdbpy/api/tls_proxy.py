@@ -1,0 +1,271 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The encrypted door of the API: TLS 1.3 on the network, and behind it the server's Unix socket.
+
+gRPC's own server for Python cannot ask for a certificate and go on without one, and it drops a connection
+with a wrong certificate without a word. Here every connection gets through to the server with a note of
+what it has shown (`callers.Visitor`), and the server answers each request with a clear error, or carries it
+out.
+
+Source: docs/decisions/015-a-door-before-grpc.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections import OrderedDict
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+from OpenSSL import SSL, crypto
+
+from ctdbpy.admin.access.grants import Authority, sign
+from ctdbpy.api.authorization import Visitor
+from ctdbpy.client.tasks import until_one_ends
+from ctdbpy.errors import HostError
+
+log = logging.getLogger("ctdbpy.api")
+
+#: The server makes itself a new certificate long before the old one ends.
+CERTIFICATE_DAYS: Final = 30
+RENEW_S: Final = 86_400.0
+#: Connections over the network at the same time, and how long each may take to introduce itself.
+CONNECTIONS_MAX: Final = 256
+HELLO_S: Final = 10.0
+_BYTES: Final = 1 << 16
+
+#: What OpenSSL's numbers for a certificate that does not count mean to its owner.
+_FAULTS: Final = {
+    ssl_code: text
+    for text, codes in {
+        "it has expired": (10,),
+        "it is not valid yet; compare the clocks": (9,),
+        "it is of another cluster": (2, 7, 18, 19, 20, 21),
+    }.items()
+    for ssl_code in codes
+}
+
+
+class Door:
+    """Listens on the network.
+
+    backends: By the protocol that a client asks for (`h2` for gRPC, `http/1.1` for the page), the Unix socket
+    behind it. visitors: Gets a note for each connection, by the name that the socket's server sees.
+    names: Those of this host, for its certificates.
+    """
+
+    def __init__(
+        self,
+        authority: Authority,
+        backends: Mapping[bytes, str],
+        visitors: dict[str, Visitor],
+        names: Sequence[str],
+    ) -> None:
+        self._authority = authority
+        self._backends = backends
+        self._visitors = visitors
+        self._names = names
+        #: By the address that clients connect to. Browsers want it in the certificate, and public ones move.
+        self._contexts: dict[str, SSL.Context] = {}
+        self._server: asyncio.Server | None = None
+        #: Connections, the one that has been silent for the longest time first.
+        self._open: OrderedDict[asyncio.StreamWriter, None] = OrderedDict()
+
+    async def listen(self, host: str, port: int) -> None:
+        """Begin to listen. Raises HostError."""
+        try:
+            self._server = await asyncio.start_server(self._serve, host, port)
+        except OSError as error:
+            raise HostError(f"cannot listen on {host} port {port}: {error.strerror}") from error
+        asyncio.get_running_loop().call_later(RENEW_S, self._renew)
+
+    def close(self) -> None:
+        """Stop listening."""
+        if self._server is not None:
+            self._server.close()
+            self._server = None
+
+    def _renew(self) -> None:
+        if self._server is not None:
+            self._contexts.clear()
+            asyncio.get_running_loop().call_later(RENEW_S, self._renew)
+
+    def _new_context(self, address: str) -> SSL.Context:
+        ends = datetime.now(UTC) + timedelta(days=CERTIFICATE_DAYS)
+        certificate, key = sign(
+            self._authority, socket.gethostname(), ends, for_server=True, hosts=(*self._names, address)
+        )
+        context = SSL.Context(SSL.TLS_SERVER_METHOD)
+        context.set_min_proto_version(SSL.TLS1_3_VERSION)
+        context.use_certificate(
+            crypto.X509.from_cryptography(x509.load_pem_x509_certificate(certificate.encode()))
+        )
+        private = serialization.load_pem_private_key(key.encode(), None)
+        context.use_privatekey(crypto.PKey.from_cryptography_key(private))  # type: ignore[arg-type]
+        store = context.get_cert_store()
+        assert store is not None
+        signer = x509.load_pem_x509_certificate(self._authority.certificate.encode())
+        store.add_cert(crypto.X509.from_cryptography(signer))
+        # Every certificate is let in here. `fault` has what is wrong with it.
+        context.set_verify(SSL.VERIFY_PEER, _note_fault)
+        # A resumed session would not show its certificate again.
+        context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
+        context.set_options(SSL.OP_NO_TICKET)
+        context.set_alpn_select_callback(self._choose)
+        return context
+
+    def _choose(self, _connection: SSL.Connection, offered: list[bytes]) -> Any:
+        # Browsers also offer gRPC's protocol, and gRPC offers nothing else.
+        fitting = (each for each in (b"http/1.1", b"h2") if each in offered and each in self._backends)
+        return next(fitting, SSL.NO_OVERLAPPING_PROTOCOLS)
+
+    # -- one connection -------------------------------------------------------------------------------
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        address = str((writer.get_extra_info("peername") or ("?",))[0])
+        if len(self._open) >= CONNECTIONS_MAX:
+            # Programs that forget to close connections must not keep others out. Clients that still need
+            # theirs connect again.
+            silent, _ = self._open.popitem(last=False)
+            silent.transport.abort()
+        self._open[writer] = None
+        try:
+            await self._introduce(reader, writer, address)
+        except (OSError, SSL.Error, TimeoutError) as error:
+            log.debug("connection from %s ended: %r", address, error)
+        finally:
+            self._open.pop(writer, None)
+            writer.close()
+            with suppress(OSError):
+                await writer.wait_closed()
+
+    async def _introduce(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str
+    ) -> None:
+        own = writer.get_extra_info("sockname")[0].partition("%")[0]
+        if own not in self._contexts:
+            if len(self._contexts) >= CONNECTIONS_MAX:
+                self._contexts.clear()
+            self._contexts[own] = self._new_context(own)
+        tls = _Tls(self._contexts[own], reader, writer, lambda: self._heard(writer))
+        async with asyncio.timeout(HELLO_S):
+            await tls.shake_hands()
+        backend = self._backends.get(tls.protocol or b"http/1.1")
+        if backend is None:
+            return
+        behind = socket.socket(socket.AF_UNIX)
+        behind.setblocking(False)
+        # The kernel chooses a name that nothing else has. The server sees it as its peer's.
+        behind.bind("")
+        name = behind.getsockname()[1:].decode()
+        self._visitors[name] = tls.visitor(address)
+        try:
+            await asyncio.get_running_loop().sock_connect(behind, backend)
+            inner_reader, inner_writer = await asyncio.open_unix_connection(sock=behind)
+            try:
+                await until_one_ends(tls.pass_in(inner_writer), tls.pass_out(inner_reader))
+            finally:
+                inner_writer.close()
+        finally:
+            behind.close()
+            del self._visitors[name]
+
+    def _heard(self, writer: asyncio.StreamWriter) -> None:
+        if writer in self._open:
+            self._open.move_to_end(writer)
+
+
+def host_names() -> list[str]:
+    """The names by which a browser may ask for this host. It may wait for DNS."""
+    name = socket.gethostname()
+    return [
+        each for each in dict.fromkeys((name, name.partition(".")[0], socket.getfqdn())) if each.isascii()
+    ]
+
+
+def _note_fault(
+    connection: SSL.Connection, _certificate: object, code: int, depth: int, is_good: int
+) -> bool:
+    if not is_good:
+        connection.get_app_data().setdefault(
+            "fault", _FAULTS.get(code, f"it is not valid (OpenSSL's error {code})")
+        )
+    return True
+
+
+class _Tls:
+    """TLS over a stream. Nothing is read ahead: a client that does not read gets no more answers."""
+
+    def __init__(
+        self,
+        context: SSL.Context,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        heard: Callable[[], None],
+    ) -> None:
+        self._heard = heard
+        self._reader = reader
+        self._writer = writer
+        self._faults: dict[str, str] = {}
+        self._tls = SSL.Connection(context, None)
+        self._tls.set_app_data(self._faults)
+        self._tls.set_accept_state()
+
+    @property
+    def protocol(self) -> bytes:
+        """The protocol that both sides have chosen. A client that names none wants the page."""
+        return self._tls.get_alpn_proto_negotiated() or b"http/1.1"
+
+    def visitor(self, address: str) -> Visitor:
+        """What the client has shown."""
+        certificate = self._tls.get_peer_certificate()
+        if certificate is None:
+            return Visitor(address)
+        return Visitor(address, f"{certificate.get_serial_number():x}", self._faults.get("fault", ""))
+
+    async def shake_hands(self) -> None:
+        """Raises SSL.Error, OSError."""
+        while True:
+            try:
+                self._tls.do_handshake()
+            except SSL.WantReadError:
+                await self._send()
+                self._take(await self._reader.read(_BYTES))
+            else:
+                await self._send()
+                return
+
+    async def pass_in(self, to: asyncio.StreamWriter) -> None:
+        """Pass on what the client sends, until it ends."""
+        while True:
+            try:
+                to.write(self._tls.recv(_BYTES))
+                await to.drain()
+            except SSL.WantReadError:
+                await self._send()
+                self._take(await self._reader.read(_BYTES))
+            except SSL.ZeroReturnError:
+                return
+
+    async def pass_out(self, source: asyncio.StreamReader) -> None:
+        """Pass on what the server sends, until it ends."""
+        while data := await source.read(_BYTES):
+            self._tls.sendall(data)
+            await self._send()
+
+    def _take(self, data: bytes) -> None:
+        if not data:
+            raise ConnectionError("the client has gone")
+        self._heard()
+        self._tls.bio_write(data)
+
+    async def _send(self) -> None:
+        with suppress(SSL.WantReadError):
+            while True:
+                self._writer.write(self._tls.bio_read(_BYTES))
+        await self._writer.drain()

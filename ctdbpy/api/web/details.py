@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What the page tells when its reader asks for one address, or for one node."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.admin.commands import addresses, nodes, reasons
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.nodes import Running
+from ctdbpy.admin.commands.reasons import AddressReason, NodeReasons
+from ctdbpy.admin.commands.targets import PATIENCE_S, nodes_of
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.structures import PublicIpInfo, SockAddr
+
+#: The page names this many clients of an address.
+CLIENTS_MAX: Final = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Place(Answer):
+    """Why the address is there.
+
+    hosts: Healthy nodes that could serve it. connections: Those that would be cut off if it moved, as far as
+    its node knows them. clients: Their addresses, the busiest first.
+    """
+
+    why: AddressReason
+    hosts: tuple[int, ...]
+    connections: int = 0
+    clients: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class AboutNode(Answer):
+    """Why a node is in its state. running: None if its daemon does not answer."""
+
+    why: NodeReasons
+    running: Running | None
+
+
+def place_of(cluster: Cluster, *, address: str) -> Place:
+    """Ask this node why, and the healthy nodes whether they could serve the address. Raises ClientError."""
+    why = reasons.why_address(cluster, address=address)
+    connection = cluster.connection
+    healthy = [node.pnn for node in nodes_of(connection) if not node.flags]
+    replies = connection.controls(
+        Control.GET_PUBLIC_IP_INFO, SockAddr(why.address), nodes=healthy, timeout_s=PATIENCE_S
+    )
+    hosts = []
+    for pnn, reply in sorted(replies.items()):
+        if reply.status == 0:
+            info: PublicIpInfo = decode_reply(Control.GET_PUBLIC_IP_INFO, reply.data)
+            if any(interface.link_state for interface in info.ifaces):
+                hosts.append(pnn)
+    count: Counter[str] = Counter()
+    if why.node is not None:
+        with suppress(ClientError):
+            found = addresses.connections(cluster, address=why.address, node=why.node)
+            count.update(each.client for each in found.connections)
+    clients = tuple(client for client, _ in count.most_common(CLIENTS_MAX))
+    return Place(why, tuple(hosts), count.total(), clients)
+
+
+def about_node(cluster: Cluster, *, node: int) -> AboutNode:
+    """Why a node is in its state, and since when its daemon runs. Raises ClientError."""
+    (why,) = reasons.why(cluster, node=node).nodes
+    running = None
+    with suppress(ClientError):
+        running = nodes.uptime(cluster, node=node)
+    return AboutNode(why, running)

@@ -1,0 +1,149 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Numbers for the page's graphs: what each node did in each second, and the records that move most."""
+
+from __future__ import annotations
+
+import string
+import struct
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Any, Final
+
+from ctdbpy.admin.commands.answers import Answer, moment
+from ctdbpy.admin.commands.counters import HotRecord, hot_records
+from ctdbpy.admin.commands.targets import PATIENCE_S
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.statistics import Statistics
+from ctdbpy.wire.structures import StatisticsList
+
+#: Samba's databases whose keys begin with a file's device and inode.
+#: Source: librpc/idl/file_id.idl and source3/locking/share_mode_lock.c of Samba 4.17.
+_FILES: Final = frozenset({"locking.tdb", "brlock.tdb"})
+_FILE_ID: Final = struct.Struct("=QQQ")
+_PRINTABLE: Final = frozenset(string.printable.encode()) - frozenset(b"\t\n\r\x0b\x0c")
+_KEY_MAX: Final = 80
+
+
+@dataclass(frozen=True, slots=True)
+class Figures(Answer):
+    """What a node did in one second.
+
+    clients: Connections of clients to public addresses, None if it is not known. calls, moves: Calls for
+    records, and records that came to the node. latency_s: The mean time of a call, None if there was none.
+    """
+
+    clients: int | None
+    calls: float
+    moves: float
+    latency_s: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Sample(Answer):
+    """The figures of the nodes that answered, by node."""
+
+    at: str
+    nodes: Mapping[int, Figures]
+
+
+@dataclass(frozen=True, slots=True)
+class Samples(Answer):
+    """Samples, the oldest first."""
+
+    samples: tuple[Sample, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Reading(Answer):
+    """Counters of the nodes that answered, and the hottest records of the asked one."""
+
+    at: str
+    counters: Mapping[int, Statistics]
+    clients: Mapping[int, int]
+    hot_records: tuple[HotRecord, ...]
+
+
+def read(cluster: Cluster) -> Reading:
+    """Read the counters of all nodes."""
+    connection, nodes = cluster.connection, connected(cluster.nodes())
+    counted = connection.controls(Control.STATISTICS, nodes=nodes, timeout_s=PATIENCE_S)
+    # A node delays its answer while it has the given number of connections. None has this many.
+    served = connection.controls(Control.GET_CONNECTIONS, 0xFFFFFFFF, nodes=nodes, timeout_s=PATIENCE_S)
+    return Reading(
+        at=moment(time.time_ns() // 1000),
+        counters={
+            pnn: decode_reply(Control.STATISTICS, reply.data)
+            for pnn, reply in counted.items()
+            if reply.status == 0
+        },
+        clients={
+            pnn: decode_reply(Control.GET_CONNECTIONS, reply.data).count
+            for pnn, reply in served.items()
+            if reply.status == 0
+        },
+        hot_records=hot_records(connection),
+    )
+
+
+def sample(before: Reading, now: Reading) -> Sample:
+    """What the nodes did between two readings."""
+    found = {
+        pnn: _between(before.counters[pnn], counted, now.clients.get(pnn))
+        for pnn, counted in now.counters.items()
+        if pnn in before.counters
+    }
+    return Sample(now.at, {pnn: figures for pnn, figures in found.items() if figures is not None})
+
+
+def past(cluster: Cluster) -> Samples:
+    """What the daemons themselves remember: up to a hundred intervals, usually of a second."""
+    nodes = connected(cluster.nodes())
+    replies = cluster.connection.controls(Control.GET_STAT_HISTORY, nodes=nodes, timeout_s=PATIENCE_S)
+    by_second: dict[int, dict[int, Figures]] = {}
+    for pnn, reply in replies.items():
+        if reply.status != 0:
+            continue
+        found: StatisticsList = decode_reply(Control.GET_STAT_HISTORY, reply.data)
+        # Its entries have the calls of one interval, but the latency since the start.
+        intervals = [each for each in reversed(found.entries) if each.start.sec]
+        for before, after in pairwise(intervals):
+            seconds = max(after.current.time_s - after.start.time_s, 0.001)
+            by_second.setdefault(after.current.sec, {})[pnn] = Figures(
+                None,
+                after.total_calls / seconds,
+                after.node.reply_dmaster / seconds,
+                _latency_s(before, after),
+            )
+    return Samples(
+        tuple(Sample(moment(second * 1_000_000), nodes) for second, nodes in sorted(by_second.items()))
+    )
+
+
+def _between(before: Statistics, now: Statistics, clients: int | None) -> Figures | None:
+    seconds = now.current.time_s - before.current.time_s
+    calls, moves = now.total_calls - before.total_calls, now.node.reply_dmaster - before.node.reply_dmaster
+    if seconds <= 0 or calls < 0 or moves < 0:
+        # The daemon has started anew, its counters were reset, or its clock was set.
+        return None
+    return Figures(clients, calls / seconds, moves / seconds, _latency_s(before, now))
+
+
+def _latency_s(before: Statistics, after: Statistics) -> float | None:
+    calls = after.call_latency.num - before.call_latency.num
+    waited_s = after.call_latency.total - before.call_latency.total
+    return waited_s / calls if calls > 0 and waited_s >= 0 else None
+
+
+def described(record: HotRecord) -> dict[str, Any]:
+    """A hot record with its key in words: a file's inode, or text if it is one."""
+    key = bytes.fromhex(record.key)
+    about = None
+    if record.database in _FILES and len(key) >= _FILE_ID.size:
+        device, inode, _extra = _FILE_ID.unpack_from(key)
+        about = f"file with inode {inode} on device {device:#x}"
+    elif key and set(key.rstrip(b"\0")) <= _PRINTABLE:
+        about = key.rstrip(b"\0").decode()[:_KEY_MAX]
+    return {"database": record.database, "key": record.key[:_KEY_MAX], "about": about, "hops": record.hops}

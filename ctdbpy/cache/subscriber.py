@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Passes the cluster's stream of changes on to a mount. Source: docs/changes.md."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from ctdbpy.admin.remote.watch import Follower
+from ctdbpy.cache.engine import Mount
+from ctdbpy.errors import ClientError, ServiceError
+
+_END_LIMIT_S: Final = 5.0
+
+
+class Hearing:
+    """A thread that follows the stream. Raises ServiceError if the credentials cannot be read."""
+
+    def __init__(self, hosts: Sequence[str], path: str, credentials: str | None) -> None:
+        try:
+            self._follower = Follower(hosts, path, credentials=credentials)
+        except ClientError as error:
+            raise ServiceError(str(error)) from None
+        self._path = path
+        self._thread: threading.Thread | None = None
+        #: Why the mount cannot rely on the stream. Empty if it can.
+        self.trouble = "the API has not answered yet"
+        self.has_answer = threading.Event()
+
+    def start(self, mount: Mount) -> None:
+        """Begin to follow."""
+        self._thread = threading.Thread(target=self._follow, args=(mount,), name="hearing", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """End the thread."""
+        self._follower.close()
+        if self._thread:
+            self._thread.join(_END_LIMIT_S)
+
+    def _follow(self, mount: Mount) -> None:
+        for notice in self._follower:
+            mount.changed(notice.inodes)
+            if not notice.is_complete:
+                self.trouble = notice.reason
+            elif notice.root != mount.root_fileid():
+                self.trouble = f"'{self._path}' on the nodes is not the mounted directory; see --api-path"
+            else:
+                age_s = max(0.0, time.monotonic() - notice.as_of_s)
+                mount.confirm(age_s, has_gap=notice.has_gap or bool(self.trouble))
+                self.trouble = ""
+            self.has_answer.set()

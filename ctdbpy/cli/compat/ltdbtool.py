@@ -1,0 +1,136 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ltdbtool`: dump and convert a node's TDB files without its daemon, as upstream's `ltdbtool` does.
+
+Records of clustered databases begin with a header. Records outside of a cluster have none.
+"""
+
+from __future__ import annotations
+
+import getopt
+import os
+import struct
+import sys
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from ctdbpy.cli.compat.ctdb.records import quoted
+from ctdbpy.errors import StoreError
+from ctdbpy.store.tdb import Tdb
+
+USAGE: Final = """\
+Usage: ltdbtool dump [-e] [-p] [-s{0|32|64}] <idb>
+       ltdbtool convert [-e] [-s{0|32|64}] [-o{0|32|64}] <idb> <odb>
+       ltdbtool {help|-h}
+"""
+HELP: Final = """\
+Usage: ltdbtool [options] <command>
+
+Options:
+   -s {0|32|64}    header of the input's records: none, or that of a 32 or 64 bit system
+                   (default: of this one)
+   -S <num>        the same as a number of bytes
+   -o {0|32|64}    header of the output's records
+   -O <num>        the same as a number of bytes
+   -e              include empty records
+   -p              print the headers (dump)
+   -h              print this help
+
+Commands:
+  help                         print this help
+  dump <db>                    print the records of a file
+  convert <in_db> <out_db>     copy them into a new file, with other headers
+"""
+_FAILED: Final = 255
+
+#: rsn, dmaster, reserved, flags. On 64 bit systems 4 bytes of padding follow.
+_HEADER: Final = struct.Struct("=QIII")
+_SIZES: Final = {"0": 0, "32": _HEADER.size, "64": _HEADER.size + 4}
+_DEFAULT: Final = _SIZES["64" if struct.calcsize("P") == 8 else "32"]
+#: For a record from outside of a cluster: no node is its dmaster.
+_NEW_HEADER: Final = _HEADER.pack(0, 0xFFFFFFFF, 0, 0)
+
+
+class _Options(NamedTuple):
+    read_bytes: int = _DEFAULT
+    written_bytes: int = _DEFAULT
+    with_empty: bool = False
+    with_headers: bool = False
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run one command. Returns its exit code."""
+    try:
+        given, words = getopt.gnu_getopt(list(sys.argv[1:] if argv is None else argv), "s:S:o:O:eph")
+        options = _options(given)
+    except (getopt.GetoptError, KeyError, ValueError):
+        sys.stderr.write(USAGE)
+        return _FAILED
+    try:
+        match words:
+            case _ if ("-h", "") in given:
+                sys.stdout.write(HELP)
+            case ["help", *_]:
+                sys.stdout.write(HELP)
+            case ["dump", source]:
+                _dump(source, options)
+            case ["convert", source, target]:
+                _convert(source, target, options)
+            case _:
+                sys.stderr.write(USAGE)
+                return _FAILED
+    except StoreError as error:
+        sys.stderr.write(f"{error}\n")
+        return _FAILED
+    return 0
+
+
+def _options(given: list[tuple[str, str]]) -> _Options:
+    """Raises KeyError and ValueError for sizes that are not valid."""
+    options = _Options()
+    for name, value in given:
+        match name:
+            case "-s":
+                options = options._replace(read_bytes=_SIZES[value])
+            case "-S":
+                options = options._replace(read_bytes=int(value))
+            case "-o":
+                options = options._replace(written_bytes=_SIZES[value])
+            case "-O":
+                options = options._replace(written_bytes=int(value))
+            case "-e":
+                options = options._replace(with_empty=True)
+            case "-p":
+                options = options._replace(with_headers=True)
+            case _:
+                pass  # -h, which main handles
+    return options
+
+
+def _records(source: str, options: _Options) -> Iterator[tuple[bytes, bytes, bytes]]:
+    """Key, header and value of each wanted record. Reports records that are too short. Raises StoreError."""
+    with Tdb.open(source, open_flags=os.O_RDONLY) as tdb:
+        for key, data in tdb.traverse():
+            header, value = data[: options.read_bytes], data[options.read_bytes :]
+            if len(header) < options.read_bytes:
+                what = f"{quoted(key)} = {quoted(data)}"
+                sys.stderr.write(f"Value too short to contain a ctdb header: {what}\n")
+            elif value or options.with_empty:
+                yield key, header, value
+
+
+def _dump(source: str, options: _Options) -> None:
+    for key, header, value in _records(source, options):
+        lines = [f"key({len(key)}) = {quoted(key)}"]
+        if options.with_headers and header:
+            rsn, dmaster, _reserved, flags = _HEADER.unpack(header[: _HEADER.size].ljust(_HEADER.size, b"\0"))
+            lines += [f"dmaster: {dmaster}", f"rsn: {rsn}", f"flags: 0x{flags:X}"]
+        lines.append(f"data({len(value)}) = {quoted(value)}")
+        print("{", *lines, "}", sep="\n")
+
+
+def _convert(source: str, target: str, options: _Options) -> None:
+    size = options.written_bytes
+    flags = os.O_RDWR | os.O_CREAT | os.O_EXCL
+    with Tdb.open(target, open_flags=flags) as tdb:
+        for key, header, value in _records(source, options):
+            tdb.store(key, (header or _NEW_HEADER)[:size].ljust(size, b"\0") + value)

@@ -1,0 +1,204 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl backup`: back up the whole cluster into one file, and restore a cluster from it."""
+
+from __future__ import annotations
+
+import os
+from contextlib import ExitStack
+from datetime import datetime
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from ctdbpy.admin.backup.manifest import Manifest
+from ctdbpy.admin.commands.targets import need_active, nodes_of
+from ctdbpy.cli.ctdbctl.framework import tables
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, waits
+from ctdbpy.cli.ctdbctl.framework.session import Session, paint, terminal_width
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.databases import Database
+from ctdbpy.config.configuration import load
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.wire.constants import DbFlag
+
+backup = group(
+    "Back up the whole cluster into one file, or restore it.",
+    "ctdbpy.cli.ctdbctl.backup.restore",
+    "ctdbpy.cli.ctdbctl.backup.hosts",
+)
+
+#: The backup was written, but lacks what a node or a database did not give.
+EXIT_PARTIAL: Final = 3
+
+
+def with_key(function: Any) -> Any:
+    """Add the option --secrets KEYFILE. The command gets the passphrase, or b"" without the option."""
+    return click.option(
+        "--secrets",
+        "key",
+        metavar="KEYFILE",
+        callback=_read_key,
+        help="Include Samba's secrets. They are encrypted with the first line of KEYFILE.",
+    )(function)
+
+
+def _read_key(_context: click.Context, _param: click.Parameter, value: str | None) -> bytes:
+    from ctdbpy.admin.backup.encryption import read_key
+
+    return read_key(Path(value)) if value is not None else b""
+
+
+@backup.command("create")
+@click.argument("target", metavar="FILE|DIRECTORY", type=click.Path(path_type=Path))
+@click.option(
+    "--keep",
+    type=click.IntRange(1),
+    metavar="NUMBER",
+    help="Keep only the newest NUMBER backups in DIRECTORY.",
+)
+@click.option("--if-leader", is_flag=True, help="Do nothing unless this node leads the cluster.")
+@with_key
+@waits
+@click.pass_obj
+def create(session: Session, target: Path, keep: int | None, if_leader: bool, key: bytes) -> int:
+    """Back up databases, configuration, event scripts and smb.conf of all nodes into one file.
+
+    In a DIRECTORY the file is named after the time. Files of other nodes are fetched by ssh. If a node or a
+    database cannot be read, the backup is made without it. The exit code is 3 then, and the file's name in a
+    DIRECTORY ends with .partial.tar.gz.
+    """
+    from ctdbpy.admin.backup import creation
+    from ctdbpy.cli.ctdbctl.backup.hosts import fetch_parts
+
+    is_directory = target.is_dir()
+    if keep is not None and not is_directory:
+        raise ClientError(f"cannot keep {keep} backups in '{target}': it is not a directory")
+    directory = target if is_directory else target.parent
+    if not directory.is_dir():
+        raise ClientError(f"cannot write '{target}': there is no directory '{directory}'")
+    with session.cluster() as cluster, ExitStack() as stack:
+        if if_leader and cluster.leader(session.timeout_s) != cluster.connection.pnn:
+            session.done("this node does not lead the cluster: nothing to do here", file=None)
+            return 0
+        need_active(cluster.connection, "back the cluster up")
+        nodes = _nodes(cluster.connection)
+        parts, missing = fetch_parts(session, nodes, secrets=bool(key))
+        try:
+            stored, unread = creation.read_databases(
+                cluster.connection, directory, stack, secrets=bool(key), progress=session.progress
+            )
+            missing += unread
+            is_whole = not missing and not any(part.missing for part in parts)
+            path = creation.new_path(target, is_whole=is_whole) if is_directory else target
+            session.progress(f"'{path}' is written")
+            manifest = creation.write_cluster(path, parts, stored, missing, key)
+            old = creation.forget_old(directory, keep) if keep is not None else []
+        except OSError as error:
+            raise ClientError(f"cannot write the backup into '{directory}': {error.strerror}") from error
+    session.done(
+        f"{path} has {_content(manifest)}",
+        file=str(path),
+        missing=manifest.missing,
+        removed=[str(each) for each in old],
+    )
+    for each in manifest.missing:
+        click.echo(f"ctdbctl: the backup lacks {each}", err=True)
+    return EXIT_PARTIAL if manifest.missing else 0
+
+
+@backup.command("show")
+@click.argument("file", type=click.Path(path_type=Path))
+@click.pass_obj
+def show(session: Session, file: Path) -> None:
+    """Show the content of a backup: nodes, databases and files, and what is missing."""
+    from ctdbpy.admin.backup.extraction import read_manifest
+
+    manifest = read_manifest(file)
+    session.show(_answer(manifest), _text)
+
+
+@backup.command("verify")
+@click.argument("file", type=click.Path(path_type=Path))
+@with_key
+@click.pass_obj
+def verify(session: Session, file: Path, key: bytes) -> None:
+    """Compare all of a backup with its checksums. With --secrets, also check the secrets."""
+    from ctdbpy.admin.backup import extraction
+
+    manifest = extraction.verify(file, key)
+    left = "; its secrets were not checked" if manifest.sealed is not None and not key else ""
+    session.done(f"{file} is sound: it has {_content(manifest)}{left}", file=str(file))
+
+
+# -- output ---------------------------------------------------------------------------------------------
+
+
+def moment_of(manifest: Manifest) -> str:
+    """When the backup was made, in this host's time zone."""
+    try:
+        return datetime.fromisoformat(manifest.made).astimezone().isoformat(sep=" ", timespec="seconds")
+    except ValueError:
+        return manifest.made
+
+
+def _content(manifest: Manifest) -> str:
+    files = len({each.path for each in manifest.files})
+    secrets = "with" if manifest.sealed is not None else "without"
+    return (
+        f"{len(manifest.databases)} databases and {files} files of {len(manifest.nodes)} nodes, "
+        f"{secrets} secrets"
+    )
+
+
+def _answer(manifest: Manifest) -> Answer:
+    return {
+        "made": moment_of(manifest),
+        "program": manifest.program,
+        "secrets": "encrypted" if manifest.sealed is not None else "none",
+        "missing": list(manifest.missing),
+        "nodes": [
+            {"number": each.number, "name": each.name, "address": each.address} for each in manifest.nodes
+        ],
+        "databases": [
+            {
+                "name": each.name,
+                "kind": Database(0, each.name, DbFlag(each.flags)).kind,
+                "records": each.records,
+                "size": each.member.size,
+            }
+            for each in manifest.databases
+        ],
+        "files": [
+            {
+                "path": each.path,
+                "nodes": ",".join(map(str, each.nodes)),
+                "mode": f"{each.mode:04o}" if each.member else "link",
+                "owner": f"{each.owner}:{each.group}",
+                "size": each.member.size if each.member else 0,
+            }
+            for each in manifest.files
+        ],
+    }
+
+
+def _text(answer: Answer) -> str:
+    width = terminal_width()
+    head = f"made {answer['made']} by {answer['program']}; secrets: {answer['secrets']}\n"
+    lacks = "".join(f"it lacks {each}\n" for each in answer["missing"])
+    parts = [tables.table_text(answer[name], width, paint) for name in ("nodes", "databases", "files")]
+    return head + lacks + "\n" + "\n".join(part for part in parts if part)
+
+
+def _nodes(connection: Connection) -> list[NodeAddress]:
+    """The nodes of the cluster, with the names that its configuration gives them."""
+    try:
+        names = {each.pnn: each.name for each in load(Paths.from_environment(os.environ)).nodes}
+    except ConfigError:
+        names = {}
+    return [
+        NodeAddress(each.pnn, each.address.host, name=names.get(each.pnn, ""))
+        for each in nodes_of(connection)
+    ]

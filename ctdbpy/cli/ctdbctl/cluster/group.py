@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl cluster`: commands about the leader, recoveries, lmasters and the cluster lock."""
+
+from __future__ import annotations
+
+import click
+
+from ctdbpy.admin.commands import cluster as commands
+from ctdbpy.admin.commands.answers import record_of
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, about_node, answers, group, waits
+from ctdbpy.cli.ctdbctl.framework.session import Session
+
+cluster = group(
+    "A new cluster; leader, recovery, lmasters, cluster lock, cluster key, sites.",
+    "ctdbpy.cli.ctdbctl.cluster.new_host",
+    "ctdbpy.cli.ctdbctl.cluster.init",
+    "ctdbpy.cli.ctdbctl.cluster.key",
+    "ctdbpy.cli.ctdbctl.cluster.sites",
+    aliases={"lock": "lock-status"},
+)
+
+
+@cluster.command("leader")
+@answers
+def leader(session: Session) -> commands.Leader:
+    """Show which node leads."""
+    return session.run(commands.leader)
+
+
+@cluster.command("lmasters")
+@about_node
+@answers
+def lmasters(session: Session, node: int | None) -> commands.Lmasters:
+    """Show the generation, and the lmasters since the recovery that began it."""
+    return session.run(commands.lmasters, node=node)
+
+
+@cluster.command("mode")
+@about_node
+@answers
+def mode(session: Session, node: int | None) -> commands.Mode:
+    """Show whether a recovery is under way."""
+    return session.run(commands.mode, node=node)
+
+
+@cluster.command("lock-status")
+@about_node
+@answers
+def lock(session: Session, node: int | None) -> Answer:
+    """Show the cluster lock that a leader has to hold, and the node that holds it."""
+    found = session.run(commands.lock_status, node=node)
+    return {"lock": None} if found.lock is None else record_of(found)
+
+
+@cluster.command("recover")
+@about_node
+@waits
+@click.pass_obj
+def recover(session: Session, node: int | None) -> None:
+    """Run a recovery of the databases. Clients wait for a moment, and no data is lost."""
+    session.tell(session.run(commands.recover, node=node, wait=session.wait is not False))

@@ -1,0 +1,330 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl cluster init`: make a cluster of hosts that have none yet.
+
+It asks, looks at all hosts and shows the files, and only then changes anything. This host gets its files
+first and loses its mark last, so the command can be repeated here whenever it is interrupted.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import click
+
+from ctdbpy.admin.bootstrap.host_facts import look
+from ctdbpy.admin.bootstrap.plan import SOURCE, Answers, NewNode, cluster_file, without_place
+from ctdbpy.admin.checks.pause_tolerance import PROPOSED_S
+from ctdbpy.admin.commands.answers import record_of
+from ctdbpy.admin.commands.cluster import verdict_of
+from ctdbpy.admin.health.link_security import security_notes
+from ctdbpy.admin.health.snapshot import look as look_at_cluster
+from ctdbpy.admin.health.verdict import judge
+from ctdbpy.cli.ctdbctl.cluster.group import cluster
+from ctdbpy.cli.ctdbctl.cluster.host_requests import (
+    NOTHING,
+    check_all,
+    everywhere,
+    names_of,
+    need_all,
+    reports_of,
+)
+from ctdbpy.cli.ctdbctl.cluster.questions import Given, Questions
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, FormerlyN, asks, waits
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.verdicts import findings_text
+from ctdbpy.client.connection import Connection, TimeUp
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.quorum import profiles_of
+from ctdbpy.config.key_file import read_keys
+from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
+from ctdbpy.config.schema.cluster_file import Given as Setting
+from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.config.yaml.writer import cluster_text
+from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.wire.cluster_keys import SECRET_BYTES, ClusterKey, keys_text, new_key
+from ctdbpy.wire.link_security import LinkSecurity
+
+_SAMBA: Final = (
+    "Samba: docs/operations.md, 'First start', has the commands; on Debian it is in /usr/share/doc/ctdbpy"
+)
+_UNHEALTHY: Final = (
+    "repair the above, then run 'ctdbctl cluster init' again: it waits until all nodes are healthy, and "
+    "changes nothing else"
+)
+#: All nodes of a new cluster have its key.
+_SECURE: Final = (Setting("cluster", "link security", LinkSecurity.REQUIRE.value),)
+#: A new cluster is healthy in seconds, unless something is wrong. Busy hosts may take longer.
+_HEALTHY_S: Final = 60.0
+_AGAIN: Final = "cannot make the cluster; after the repair run 'ctdbctl cluster init' again: "
+
+
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """What will be on all hosts."""
+
+    file: ClusterFile
+    keys: tuple[ClusterKey, ...]
+    key_source: str
+
+    @property
+    def text(self) -> str:
+        return cluster_text(self.file)
+
+
+@cluster.command("init")
+@click.option(
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="NAME=ADDRESS",
+    help="A node and its private address. Give this for every node, also for this host. The first is node 0.",
+)
+@click.option(
+    "--address",
+    "addresses",
+    multiple=True,
+    metavar="ADDRESS/BITS",
+    help="A public address, which clients use. May be given several times; 'none' for none.",
+)
+@click.option(
+    "--interface",
+    "interfaces",
+    multiple=True,
+    metavar="NAME",
+    help="The interface for public addresses. Default: on each host the one in their network.",
+)
+@click.option(
+    "--lock",
+    metavar="FILE",
+    help="The cluster lock: a file on the cluster file system, '!PROGRAM ARGUMENTS', or 'none'.",
+)
+@click.option(
+    "--quorum",
+    type=click.Choice(["majority", "lock", "none"]),
+    help="What nodes need in order to serve. Default: a majority, with two nodes the lock.",
+)
+@click.option(
+    "--pause-tolerance",
+    metavar="SECONDS",
+    help="Pauses of hosts and network gaps up to this time cause no failover; that of a dead host takes as "
+    f"much longer. Default: {PROPOSED_S} on virtual machines and bonds, else 0. Give some seconds if you "
+    "will use power fencing.",
+)
+@click.option(
+    "--storage-driver",
+    metavar="DRIVER",
+    help="Makes the file system release a lost node: cephfs, glusterfs, a program, or none. On a terminal, "
+    "the one for this host's file system is proposed.",
+)
+@click.option("--key", metavar="FILE", help="Use the keys in this file. Default: a new key.")
+@click.option(
+    "-n",
+    "--dry-run",
+    cls=FormerlyN,
+    is_flag=True,
+    help="Check the hosts and show the files, but change nothing.",
+)
+@asks
+@waits
+@click.pass_obj
+def init(
+    session: Session,
+    nodes: tuple[str, ...],
+    addresses: tuple[str, ...],
+    interfaces: tuple[str, ...],
+    lock: str | None,
+    quorum: str | None,
+    pause_tolerance: str | None,
+    storage_driver: str | None,
+    key: str | None,
+    dry_run: bool,
+) -> int:
+    """Make a new cluster: ask what it needs, check the hosts, configure and start them.
+
+    Run it on one of the hosts, as root. Root must be able to log in on the others by ssh without a password,
+    and ctdbpy must be installed on all. On a terminal the command asks for what no option gives, and proposes
+    what it finds on the hosts. With --yes, and without a terminal, it takes these proposals.
+
+    Nothing is changed before all hosts are checked. If the command is interrupted later, run it again:
+    without options it goes on with the same answers. It refuses on a host that has a cluster.
+    """
+    paths = Paths.from_environment(os.environ)
+    if os.geteuid() != 0 and not paths.test_mode:
+        raise ClientError("cannot make a cluster: run this as root")
+    own = look(paths)
+    if own.taken:
+        raise ClientError(f"{NOTHING}this host cannot be in a new cluster: {own.taken}")
+    given = Given(nodes, addresses, interfaces, lock, quorum, key, pause_tolerance, storage_driver)
+    questions = Questions(session, own, given)
+    setup = _earlier(paths) if own.is_unfinished and given == Given() else None
+    try:
+        if setup is None:
+            setup = _asked(session, questions, paths)
+        else:
+            reports_of(session, [NewNode(node.address, node.name) for node in setup.file.nodes])
+        check_all(session, setup.file, [key.id for key in setup.keys])
+    except (ClientError, ConfigError) as error:
+        if questions.has_asked:
+            error.args = (f"{error}\nafter the repair, the same answers again: {questions.command()}",)
+        raise
+    session.clear_progress()
+    if dry_run:
+        session.show(_files(setup, paths), _files_text)
+        return 0
+    if not session.is_sure:
+        click.echo(_files_text(_files(setup, paths)), err=True)
+    session.confirm(f"these files are written on {names_of(setup.file.nodes)}, and ctdbpyd is started there")
+    _make(session, setup)
+    return _outcome(session, setup)
+
+
+def _earlier(paths: Paths) -> Setup | None:
+    """What an earlier, unfinished run has written here. None if it did not come to that."""
+    text, keys = read_text(paths.cluster), read_keys(paths.cluster_key)
+    if text is None or not keys:
+        return None
+    click.echo("continuing an earlier run, with its answers", err=True)
+    return Setup(read_cluster(text, SOURCE), keys, "of the earlier run")
+
+
+def _asked(session: Session, questions: Questions, paths: Paths) -> Setup:
+    """Ask for everything, and work out the files. Raises ClientError, ConfigError."""
+    nodes = questions.nodes()
+    if not any(host_has(node.address) for node in nodes):
+        raise ClientError(
+            f"{NOTHING}this host has none of the addresses {', '.join(node.address for node in nodes)}; "
+            "run this on one of the nodes, and name it, too: --node NAME=ADDRESS"
+        )
+    reports = reports_of(session, nodes)
+    answers = questions.answers(nodes, reports)
+    _need_quorum(answers, len(nodes))
+    file = cluster_file(nodes, reports, answers, _SECURE)
+    try:
+        read_cluster(cluster_text(file), SOURCE)
+    except ConfigError as error:
+        raise ClientError(NOTHING + "\n".join(map(without_place, str(error).split("\n")))) from error
+    keys, source = _keys(questions.key(), paths)
+    return Setup(file, keys, source)
+
+
+def _need_quorum(answers: Answers, count: int) -> None:
+    if answers.quorum == "lock" and not answers.lock:
+        raise ClientError(f"{NOTHING}quorum 'lock' needs a lock; name it with --lock")
+    if count == 2 and not answers.lock and not answers.quorum:
+        raise ClientError(
+            f"{NOTHING}two nodes need a lock on the cluster file system, or both serve when they lose each "
+            "other, and destroy data; name it with --lock FILE, or take a third node"
+        )
+
+
+def _keys(source: str, paths: Paths) -> tuple[tuple[ClusterKey, ...], str]:
+    """The cluster's keys, and where they come from. Raises ConfigError."""
+    file = Path(source) if source else paths.cluster_key
+    if keys := read_keys(file):
+        return keys, f"from '{file}'"
+    if source:
+        raise ConfigError(f"cannot read '{file}': there is no such file")
+    return (new_key((), time.time(), secrets.token_bytes(SECRET_BYTES)),), "new"
+
+
+# -- the files ------------------------------------------------------------------------------------------
+
+
+def _files(setup: Setup, paths: Paths) -> Answer:
+    return {
+        "nodes": [node.name or node.address for node in setup.file.nodes],
+        "cluster_file": {"path": str(paths.cluster), "text": setup.text},
+        "key_file": {"path": str(paths.cluster_key), "keys": [key.id for key in setup.keys]},
+        "key_source": setup.key_source,
+    }
+
+
+def _files_text(answer: Answer) -> str:
+    file, keys = answer["cluster_file"], answer["key_file"]
+    return (
+        f"# {file['path']}, on {', '.join(answer['nodes'])}\n{file['text']}\n"
+        f"# {keys['path']}, on the same hosts, for root only: key {', '.join(keys['keys'])} "
+        f"({answer['key_source']})\n"
+    )
+
+
+# -- the changes ------------------------------------------------------------------------------------------
+
+
+def _make(session: Session, setup: Setup) -> None:
+    """Write the files, here first, and start the daemons. Raises ClientError; this can be repeated then."""
+    nodes = _this_host_last(setup.file.nodes)
+    _make_directory(setup.file.lock)
+    for some in (nodes[-1:], nodes[:-1]):
+        session.progress(f"the files are on {names_of(some)}")
+        _order(some, "store", text=setup.text, keys=keys_text(setup.keys))
+    session.progress("the daemons have started")
+    _order(nodes, "start")
+
+
+def _make_directory(lock: str) -> None:
+    """Make the directory of a lock file. All nodes see it: `check_all` has tried that."""
+    if lock.startswith("/"):
+        try:
+            Path(lock).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            raise ClientError(f"{NOTHING}cannot make '{error.filename}': {error.strerror}") from error
+
+
+def _order(nodes: Sequence[ClusterNode], do: str, **more: object) -> None:
+    answers = everywhere(nodes, do, **more)
+    need_all(nodes, [str(each) if isinstance(each, ClientError) else "" for each in answers], _AGAIN)
+
+
+def _this_host_last(nodes: Sequence[ClusterNode]) -> list[ClusterNode]:
+    return sorted(nodes, key=lambda node: host_has(node.address))
+
+
+def _outcome(session: Session, setup: Setup) -> int:
+    """Wait until the cluster is healthy, and show the verdict. Returns the exit code."""
+    is_healthy = True
+    with session.cluster() as found:
+        found.limit_s = _HEALTHY_S
+        if session.wait is not False:
+            try:
+                found.wait_healthy()
+                found.until("all links are secure", lambda: not _insecure(found.connection) or None)
+            except TimeUp:
+                is_healthy = False
+        verdict = judge(look_at_cluster(found.connection))
+        notes = _insecure(found.connection)
+    if is_healthy:
+        nodes = _this_host_last(setup.file.nodes)
+        for some in (nodes[:-1], nodes[-1:]):
+            _order(some, "finish")
+    to_do = [_SAMBA if is_healthy else _UNHEALTHY]
+    answer = {
+        "verdict": record_of(verdict_of(verdict)),
+        "is_healthy": is_healthy,
+        "notes": notes,
+        "to_do": to_do,
+    }
+    session.show(answer, _outcome_text)
+    return int(not is_healthy)
+
+
+def _insecure(connection: Connection) -> list[str]:
+    """What still has to be done to keep out hosts without the key."""
+    others = [pnn for pnn in connected(Cluster(connection).nodes()) if pnn != connection.pnn]
+    return list(security_notes(profiles_of(connection), connection.pnn, others))
+
+
+def _outcome_text(answer: Answer) -> str:
+    verdict = answer["verdict"]
+    found = findings_text(verdict["findings"]) or f"{verdict['text']}\n"
+    found += "".join(f"{each}\n" for each in answer["notes"])
+    return found + "".join(f"next: {each}\n" for each in answer["to_do"])

@@ -1,0 +1,409 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl cluster key`: make, distribute, show and replace the key that all nodes share.
+
+The key file is the only place with a secret. The daemons watch it, and take newer keys from each other over
+secure links. Where links are not secure, the file is copied by ssh.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shlex
+import subprocess
+import time
+from collections.abc import Collection, Iterable
+from pathlib import Path
+from typing import Final
+
+import click
+
+from ctdbpy.cli.ctdbctl.cluster.group import cluster
+from ctdbpy.cli.ctdbctl.framework import tables
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, asks, group, watches
+from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
+from ctdbpy.cli.ctdbctl.node.hosts import login
+from ctdbpy.client.cluster_keys import NodeKeys, keys_of, newer_than, unsigned_at
+from ctdbpy.client.connection import NoDaemon
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.config.configuration import load
+from ctdbpy.config.key_file import MODE, read_keys
+from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ClientError
+from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.wire.cluster_keys import SECRET_BYTES, ClusterKey, keys_text, new_key, next_ids
+from ctdbpy.wire.controls import Control
+
+_VIA_S: Final = 60.0
+#: Nodes with secure links take new keys by themselves within this time.
+_FOLLOWS_S: Final = 3.0
+
+key = group(
+    "The key that all nodes share. It protects their links and heartbeats.",
+    first={"In this order": ("make", "push", "status", "rotate")},
+)
+cluster.add_command(key, "key")
+
+_via = click.option(
+    "--via",
+    metavar="COMMAND",
+    help="Reach nodes with this command, for example 'ssh -p 2222 root@{address}'. A shell command is "
+    "appended, and the key is its standard input.",
+)
+
+
+@key.command("make")
+@click.pass_obj
+def make(session: Session) -> None:
+    """Make the cluster's first key, on this node alone."""
+    path = _path()
+    if keys := read_keys(path):
+        raise ClientError(
+            f"cannot make a key: '{path}' has key {keys[0].id} already; "
+            "'ctdbctl cluster key rotate' replaces it"
+        )
+    try:
+        with session.connect() as connection:
+            other = newer_than((), keys_of(connection))
+    except NoDaemon:
+        other = None
+    if other is not None:
+        raise ClientError(
+            f"cannot make a key: node {other.pnn} has key {other.ids[0]} already; "
+            "run 'ctdbctl cluster key push' there"
+        )
+    made = _made(())
+    _write(path, (made,))
+    session.done(
+        f"'{path}' has key {made.id}; 'ctdbctl cluster key push' copies it to the other nodes", key=made.id
+    )
+
+
+@key.command("push")
+@_via
+@asks
+@click.pass_obj
+def push(session: Session, via: str | None) -> int:
+    """Copy this node's key file to all other nodes.
+
+    Nodes with secure links take it by themselves. Others get it by ssh. No daemon needs a restart.
+    """
+    path = _path()
+    keys = _present(path)
+    ids = _ids(keys)
+    try:
+        with session.cluster() as found:
+            connection = found.connection
+            if newer := newer_than(ids, keys_of(connection)):
+                raise ClientError(
+                    f"cannot copy '{path}': node {newer.pnn} has a newer one; run this command there"
+                )
+            if any(node.is_connected and node.ids and node.ids != ids for node in keys_of(connection)):
+                _wait(found, ids, _FOLLOWS_S)
+            lacking = [node for node in keys_of(connection) if node.ids != ids and node.pnn != connection.pnn]
+    except NoDaemon:
+        lacking = _from_files()
+    if lacking:
+        session.confirm(f"'{path}' is copied to node {_numbers(lacking)}")
+        if _present(path) != keys:
+            raise ClientError("the cluster keys have changed meanwhile; run this command again")
+    failures = [failure for node in lacking if (failure := _carry(node, path, keys, via))]
+    reached = sorted(set(_numbers_of(lacking)) - {pnn for pnn, _why in failures})
+    answer: Answer = {"key": keys[0].id, "copied": reached, "failed": [why for _pnn, why in failures]}
+    session.show(answer, lambda shown: f"{_copied(shown)}\n")
+    for _pnn, why in failures:
+        click.echo(f"ctdbctl: {session.named(why)}", err=True)
+    return int(bool(failures))
+
+
+@key.command("status")
+@watches
+@click.pass_obj
+def status(session: Session) -> None:
+    """Show which keys each node has, and whether its links and heartbeats are protected."""
+    with session.connect() as connection:
+        nodes = keys_of(connection)
+        unsigned = unsigned_at(connection, [node.pnn for node in nodes if node.is_connected])
+    answer: Answer = {
+        "nodes": [
+            {
+                "pnn": node.pnn,
+                "uses": node.ids[0] if node.ids else None,
+                "accepts": list(node.ids[1:]),
+                "links": _links(node),
+                "heartbeats": _heartbeats(node, unsigned.get(node.pnn)),
+            }
+            for node in nodes
+        ],
+        "rotation": _rotation(nodes),
+    }
+    session.show(answer, _status_text)
+
+
+@key.command("rotate")
+@click.option(
+    "--now",
+    is_flag=True,
+    help="After a theft: do not wait for missing nodes, and build all links anew, one after the other.",
+)
+@_via
+@asks
+@click.pass_obj
+def rotate(session: Session, now: bool, via: str | None) -> int:
+    """Replace the key on all nodes. Nothing restarts, and clients notice nothing.
+
+    All nodes first get the new key beside the old one, then use it, then drop the old one. If a node is
+    missing, the others wait with the old key. The missing node gets the new key when it returns, and the
+    rotation goes on by itself.
+    """
+    path = _path()
+    with session.cluster() as found:
+        keys = _present(path)
+        nodes = keys_of(found.connection)
+        if newer := newer_than(_ids(keys), nodes):
+            raise ClientError(
+                f"cannot replace the key: node {newer.pnn} has a newer one; run this command there"
+            )
+        session.confirm(f"all nodes replace key {keys[0].id}")
+        # Another rotation may have begun or ended before the confirmation.
+        keys = _present(path)
+        if len(keys) == 1:
+            keys = (*keys, _made(keys))
+            _write(path, keys)
+        wanted, missing = _rotate(found, path, max(_ids(keys)), via, now=now)
+        if now:
+            _renew_links(found)
+    if missing and now:
+        session.done(
+            f"key {wanted} is in use, but {_absent(missing)}; before it starts again, copy the key there: "
+            "'ctdbctl cluster key push'",
+            key=wanted,
+            missing=_numbers_of(missing),
+        )
+    elif missing and _present(path)[0].id == wanted:
+        session.done(
+            f"key {wanted} is in use, but {_absent(missing)}. The old key is accepted until it is back, or "
+            "until this command runs with --now",
+            key=wanted,
+            missing=_numbers_of(missing),
+        )
+        return 1
+    elif missing:
+        session.done(
+            f"{_absent(missing)}, so key {wanted} is not in use yet. The other nodes have it. They use it as "
+            "soon as all nodes have it, or with --now",
+            key=wanted,
+            missing=_numbers_of(missing),
+        )
+        return 1
+    else:
+        session.done(f"all nodes use key {wanted}, and the old one is gone", key=wanted, missing=[])
+    return 0
+
+
+def _rotate(
+    found: Cluster, path: Path, wanted: str, via: str | None, *, now: bool
+) -> tuple[str, list[NodeKeys]]:
+    """Wait until all nodes use the new key alone; if some are missing, until the others have it.
+
+    The leader takes the steps. Without it, as with `--now`, this function does. Returns the id of the new
+    key, and the missing nodes. The key is a later one than `wanted` if another node has begun a rotation at
+    the same time.
+
+    Raises ClientError.
+    """
+    stuck_since_s = time.monotonic()
+    seen: object = None
+
+    def look() -> tuple[str, list[NodeKeys]] | None:
+        nonlocal stuck_since_s, seen
+        # A node may be lost at any step. If the others dropped the old key then, it could not return.
+        every = keys_of(found.connection)
+        nodes = [node for node in every if node.knows_keys]
+        missing = [node for node in every if not node.knows_keys]
+        keys = read_keys(path)
+        ids = _ids(keys)
+        state = (ids, [node.ids for node in nodes])
+        if state != seen:
+            stuck_since_s, seen = time.monotonic(), state
+        lacking = [node for node in nodes if node.ids != ids]
+        if not lacking:
+            if len(ids) == 1 and ids[0] >= wanted:
+                return ids[0], missing if now else []
+            if missing and not now:
+                return max(ids), missing
+            following = next_ids(ids)
+            if time.monotonic() - stuck_since_s > _FOLLOWS_S / 2:
+                _write(path, tuple(each for name in following for each in keys if each.id == name))
+        elif time.monotonic() - stuck_since_s > _FOLLOWS_S:
+            stuck_since_s = time.monotonic()
+            for node in _out_of_reach(lacking, found.connection.pnn):
+                if failure := _carry(node, path, keys, via):
+                    raise ClientError(
+                        f"the new key is not in use yet, because {failure[1]}; repair that, "
+                        "and run this command again"
+                    )
+        return None
+
+    return found.until(f"all nodes have key {wanted}", look)
+
+
+def _out_of_reach(nodes: Collection[NodeKeys], own: int) -> list[NodeKeys]:
+    """Nodes that do not get newer keys from the daemon of node `own`: the link between them is not secure."""
+    return [
+        node for node in nodes if node.pnn != own and (node.links is None or own not in node.links.secure)
+    ]
+
+
+def _renew_links(found: Cluster) -> None:
+    """Replace all connections between nodes, one at a time. Then no secret comes from the old key."""
+    connected = [node.pnn for node in keys_of(found.connection) if node.is_connected]
+    for pnn in connected:
+        for other in connected:
+            if other != pnn:
+                found.progress(f"node {pnn} has a new connection to node {other}")
+                found.connection.ask(Control.RENEW_LINK, other, destnode=pnn)
+
+
+# -- the file -----------------------------------------------------------------------------------------
+
+
+def _path() -> Path:
+    return Paths.from_environment(os.environ).cluster_key
+
+
+def _present(path: Path) -> tuple[ClusterKey, ...]:
+    keys = read_keys(path)
+    if not keys:
+        raise ClientError(
+            f"this node has no '{path}'; 'ctdbctl cluster key make' makes the first key of a cluster"
+        )
+    return keys
+
+
+def _made(known: Collection[ClusterKey]) -> ClusterKey:
+    return new_key(known, time.time(), secrets.token_bytes(SECRET_BYTES))
+
+
+def _write(path: Path, keys: tuple[ClusterKey, ...]) -> None:
+    try:
+        path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+        replace_file(Path(os.path.realpath(path)), keys_text(keys).encode(), MODE)
+    except OSError as error:
+        raise ClientError(f"cannot write '{path}': {error.strerror}") from error
+
+
+def _carry(
+    node: NodeKeys, path: Path, keys: tuple[ClusterKey, ...], via: str | None
+) -> tuple[int, str] | None:
+    """Write the file on another host, completely or not at all. Returns the node and what went wrong."""
+    draft, name, directory = (
+        shlex.quote(str(each)) for each in (f"{path}.{os.getpid()}.part", path, path.parent)
+    )
+    # The secret goes through standard input: `ps` shows the command to all users of both hosts.
+    script = (
+        f"umask 077 && mkdir -p -m 755 {directory} && cat >{draft} && chmod 0400 {draft} && sync {draft}"
+        f" && mv -f {draft} {name} && sync {directory}"
+    )
+    what = f"'{path}' cannot be copied to node {node.pnn} at {node.address}"
+    try:
+        carrier = (
+            shlex.split(via.format(address=node.address, name=node.pnn)) if via else [*login(), node.address]
+        )
+        done = subprocess.run(
+            [*carrier, script],
+            input=keys_text(keys).encode(),
+            capture_output=True,
+            timeout=_VIA_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired, ValueError, KeyError, IndexError) as wrong:
+        return node.pnn, f"{what}: {wrong}"
+    if done.returncode == 0:
+        return None
+    said = done.stderr.decode(errors="replace").strip() or f"status {done.returncode}"
+    return node.pnn, f"{what}: '{carrier[0]}' says: {said}"
+
+
+def _wait(found: Cluster, ids: tuple[str, ...], limit_s: float) -> None:
+    """Give nodes with secure links the time to take the keys."""
+    end_s = time.monotonic() + limit_s
+
+    def look() -> bool | None:
+        return all(node.ids == ids for node in keys_of(found.connection)) or time.monotonic() > end_s or None
+
+    found.until("the other nodes have taken the key", look)
+
+
+def _from_files() -> list[NodeKeys]:
+    """The other nodes, by this host's configuration: no daemon runs here."""
+    nodes = load(Paths.from_environment(os.environ)).nodes
+    return [
+        NodeKeys(node.pnn, node.address, False, False)
+        for node in nodes
+        if not node.deleted and not host_has(node.address)
+    ]
+
+
+# -- texts --------------------------------------------------------------------------------------------
+
+
+def _ids(keys: Iterable[ClusterKey]) -> tuple[str, ...]:
+    return tuple(each.id for each in keys)
+
+
+def _numbers_of(nodes: Iterable[NodeKeys]) -> list[int]:
+    return sorted(node.pnn for node in nodes)
+
+
+def _numbers(nodes: Iterable[NodeKeys]) -> str:
+    return ", ".join(map(str, _numbers_of(nodes)))
+
+
+def _status_text(answer: Answer) -> str:
+    rows = [
+        {"node": row["pnn"], **{name: row[name] for name in row if name != "pnn"}} for row in answer["nodes"]
+    ]
+    rotation = f"\nrotation: {answer['rotation']}\n" if answer["rotation"] else ""
+    return f"{tables.table_text(rows, terminal_width())}{rotation}"
+
+
+def _copied(answer: Answer) -> str:
+    if answer["copied"]:
+        return f"key {answer['key']} was copied to node {', '.join(map(str, answer['copied']))}"
+    return "no node got the key" if answer["failed"] else f"all nodes have key {answer['key']}"
+
+
+def _links(node: NodeKeys) -> str | None:
+    if not node.is_connected:
+        return None
+    if node.links is None or not (node.links.secure or node.links.plain):
+        return "plain"
+    plain = ", ".join(map(str, sorted(node.links.plain)))
+    return f"plain with node {plain}" if plain else "secure"
+
+
+def _heartbeats(node: NodeKeys, unsigned: tuple[int, ...] | None) -> str | None:
+    if not node.is_connected:
+        return None
+    if unsigned is None or not node.ids:
+        return "not signed"
+    return f"not signed by node {', '.join(map(str, unsigned))}" if unsigned else "signed"
+
+
+def _absent(missing: Collection[NodeKeys]) -> str:
+    """Why nodes do not take part in a rotation."""
+    old = [node for node in missing if node.is_connected]
+    if old:
+        return f"node {_numbers(old)} runs a release without cluster keys"
+    return f"node {_numbers(missing)} is missing"
+
+
+def _rotation(nodes: Collection[NodeKeys]) -> str | None:
+    """What a rotation waits for, None if there is none."""
+    ids = {each for node in nodes for each in node.ids}
+    if len(ids) < 2:
+        return None
+    missing = [node for node in nodes if not node.knows_keys]
+    return f"key {max(ids)} is distributed{f', but {_absent(missing)}' if missing else ''}"

@@ -1,0 +1,150 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl cluster new-host`: one step of `cluster init` on a host. Standard input has the order as JSON.
+
+    {"do": "look"}                                  what the host has to say about itself
+    {"do": "check", "text", "key_ids", "probe"}     why it cannot be a node, if it cannot
+    {"do": "store", "text", "keys"}                 write the files; from here on the host is marked
+    {"do": "start"}                                 start the daemon, now and at each boot
+    {"do": "finish"}                                remove the mark: the cluster works
+
+Each step can be repeated. The mark tells a later run that it may replace the files of an unfinished one.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import subprocess
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from ctdbpy.admin.bootstrap.host_facts import Wanted, has_files, look, mark_path, problems
+from ctdbpy.cli.ctdbctl.cluster.group import cluster
+from ctdbpy.client.connection import Connection, NoDaemon
+from ctdbpy.config.key_file import MODE
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.wire.cluster_keys import parse_keys
+from ctdbpy.wire.controls import Control
+
+_FILE_MODE: Final = 0o644
+_MARK: Final = (
+    "`ctdbctl cluster init` has not finished. Run it again on the host where it was started.\n"
+    "If the cluster works all the same, remove this file on all nodes.\n"
+)
+_SYSTEMD: Final = Path("/run/systemd/system")
+_UNITS: Final = ("ctdbpyd", "ctdbpy-exporter")
+#: Longer than the time that the unit gives the daemon.
+_START_LIMIT_S: Final = 150.0
+_STOP_LIMIT_S: Final = 60.0
+
+
+@cluster.command("new-host", hidden=True)
+def new_host() -> None:
+    """Do one step of `cluster init` on this host."""
+    order: dict[str, Any] = json.loads(sys.stdin.buffer.read())
+    paths = Paths.from_environment(os.environ)
+    answer: dict[str, Any] = {}
+    try:
+        match order["do"]:
+            case "look":
+                answer = asdict(look(paths))
+            case "check":
+                wanted = Wanted(order["text"], tuple(order["key_ids"]), order["probe"])
+                answer = {"problems": list(problems(paths, wanted))}
+            case "store":
+                _store(paths, order["text"], order["keys"])
+            case "start":
+                _start(paths)
+            case "finish":
+                mark_path(paths).unlink(missing_ok=True)
+            case other:
+                raise ClientError(
+                    f"cannot do {other!r}: install the same package here as where you run 'cluster init'"
+                )
+    except OSError as error:
+        name = error.filename2 or error.filename
+        raise ClientError(f"cannot write '{name}': {error.strerror}") from error
+    click.echo(json.dumps(answer))
+
+
+def _store(paths: Paths, text: str, keys: str) -> None:
+    """Write the files. A daemon that an unfinished run has started with others is stopped first."""
+    wanted = Wanted(text, tuple(key.id for key in parse_keys(keys, "the new key")))
+    if has_files(paths, wanted):
+        return
+    # A host may have changed since it was checked.
+    if problem := next(problems(paths, wanted), ""):
+        raise ClientError(problem)
+    paths.cluster.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+    replace_file(mark_path(paths), _MARK.encode(), _FILE_MODE)
+    _stop(paths)
+    # What nodes agreed on in the unfinished cluster would bind them in this one.
+    for old in (*paths.state.glob("quorum.*"), *paths.persistent.glob("ctdb.tdb.*")):
+        old.unlink(missing_ok=True)
+    replace_file(paths.cluster_key, keys.encode(), MODE)
+    replace_file(paths.cluster, text.encode(), _FILE_MODE)
+
+
+def _stop(paths: Paths) -> None:
+    """Stop the daemon if it runs, and wait for its end."""
+    try:
+        with Connection(paths.socket) as connection:
+            process = os.pidfd_open(connection.control(Control.GET_PID).status)
+            # It may end before it answers.
+            with suppress(CtdbpyError):
+                connection.control(Control.SHUTDOWN)
+    except (NoDaemon, ProcessLookupError):
+        return
+    with open(process, "rb", buffering=0):
+        if not select.select([process], [], [], _STOP_LIMIT_S)[0]:
+            raise ClientError(f"the daemon does not end within {_STOP_LIMIT_S:g} s; stop it, and try again")
+
+
+def _start(paths: Paths) -> None:
+    if _SYSTEMD.is_dir():
+        with suppress(ClientError):  # Units that have not failed cannot be reset.
+            _run(["systemctl", "reset-failed", *_UNITS])
+        try:
+            _run(["systemctl", "enable", "--now", *_UNITS])
+        except ClientError as error:
+            raise ClientError(f"{error}\n{_last_words()}".rstrip()) from error
+        return
+    with suppress(NoDaemon), Connection(paths.socket):
+        return
+    _run([sys.executable, "-P", "-m", "ctdbpy.daemon.ctdbd"])
+
+
+def _last_words() -> str:
+    """What the daemon said last, from the journal."""
+    try:
+        said = subprocess.run(
+            ["journalctl", "--unit=ctdbpyd", "--identifier=ctdbpyd", "--output=cat", "--lines=3", "--quiet"],
+            capture_output=True,
+            timeout=_STOP_LIMIT_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return said.stdout.decode(errors="replace").strip()
+
+
+def _run(argv: Iterable[str]) -> None:
+    words = list(argv)
+    try:
+        done = subprocess.run(
+            words, stdin=subprocess.DEVNULL, capture_output=True, timeout=_START_LIMIT_S, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise ClientError(f"cannot start the daemon: {error}") from error
+    if done.returncode:
+        said = done.stderr.decode(errors="replace").strip() or f"status {done.returncode}"
+        raise ClientError(f"cannot start the daemon: {said}")

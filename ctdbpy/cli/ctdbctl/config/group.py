@@ -1,0 +1,252 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl config`: show, check, change, import and apply the configuration of the cluster."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+import click
+
+from ctdbpy.admin.checks.host import check_host, cluster_text_of, fence_notes, files_in
+from ctdbpy.admin.commands import configuration as commands
+from ctdbpy.admin.configuration.comparison import Finding
+from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S, ROLLBACK_AFTER_S_MAX
+from ctdbpy.cli.ctdbctl.config.apply import Ways, apply_file, apply_text
+from ctdbpy.cli.ctdbctl.config.check import check_cluster, facts_running, link_notes
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, FormerlyN, asks, group
+from ctdbpy.cli.ctdbctl.framework.remote import only_on_a_node
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.config.configuration import load
+from ctdbpy.config.facts import facts_of, facts_text
+from ctdbpy.config.importer import export_file, import_nodes
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.validation.secrets import has_secrets
+from ctdbpy.config.yaml.edits import HEADINGS, with_setting
+from ctdbpy.config.yaml.writer import cluster_data, cluster_text
+from ctdbpy.errors import ConfigError
+
+_ETC = click.Path(exists=True, file_okay=False, path_type=Path)
+_FILE = click.Path(path_type=Path)
+_rolls_back = click.option(
+    "--rollback-after",
+    type=click.IntRange(0, ROLLBACK_AFTER_S_MAX),
+    default=ROLLBACK_AFTER_S,
+    metavar="SECONDS",
+    help=f"Roll back if the cluster does not serve within this time (default {ROLLBACK_AFTER_S}; 0: never).",
+)
+
+config = group(
+    "Show, check, change, import and apply the configuration. /etc/ctdbpy/cluster.yaml configures the whole "
+    "cluster. If it does not exist, upstream's files in /etc/ctdb are used."
+)
+
+
+@config.command("show")
+@click.option(
+    "--running", is_flag=True, help="Show the settings that this node's daemon runs with, one on a line."
+)
+@click.pass_obj
+def show(session: Session, running: bool) -> None:
+    """Show this node's configuration as a cluster file. JSON has the single settings as well."""
+    if session.api:
+        # The API has no files, only what the daemon runs with.
+        session.show(dict(sorted(session.run(commands.show).settings.items())), facts_text)
+        return
+    if running:
+        with session.connect() as connection:
+            session.show(facts_running(connection), facts_text)
+        return
+    paths = _paths()
+    configuration = load(paths)
+    file = export_file(configuration, paths)
+    answer = {**facts_of(configuration), "cluster_file": cluster_data(file)}
+    session.show(answer, lambda _answer: cluster_text(file))
+
+
+@config.command("check")
+@click.argument("file", required=False, type=_FILE)
+@click.option("--local", is_flag=True, help="Check this host only, and ask no daemon.")
+@click.pass_obj
+def check(session: Session, file: Path | None, local: bool) -> int:
+    """Look for mistakes: in the files, on this host, and between the nodes. Nothing is changed.
+
+    FILE is a cluster file, or a directory with upstream's files, to check in place of the present
+    configuration. If the daemon of this node runs, every node is asked, too: whether its files are the same,
+    whether FILE is valid there, whether the nodes reach each other, and whether their clocks agree. The exit
+    code is 1 if there is a mistake.
+    """
+    paths = _paths()
+    if file is not None and (file / paths.cluster.name).is_file() and not (file / "nodes").exists():
+        file /= paths.cluster.name
+    if session.api:
+        if local:
+            raise only_on_a_node()
+        checked = session.run(commands.check, text="" if file is None else cluster_text_of(file) or "\n")
+        findings = [Finding(each.level, each.text) for each in checked.findings]
+        session.show(checked, lambda _answer: _told(findings))
+        return int(any(each.is_error for each in findings))
+    findings = check_host(paths, file)
+    if not local:
+        findings += check_cluster(session, paths, file, findings)
+    answer: dict[str, object] = {"findings": [each.as_data() for each in findings]}
+    notes = fence_notes(paths, file) + ([] if local else link_notes(session, paths))
+    if notes or not local:
+        answer["notes"] = notes
+    for note in () if session.as_json else notes:
+        click.echo(f"note: {note}", err=True)
+    session.show(answer, lambda _answer: _told(findings))
+    return 1 if any(each.is_error for each in findings) else 0
+
+
+@config.command("import")
+@click.argument("directory", required=False, type=_ETC)
+@click.option(
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="NUMBER=DIRECTORY",
+    help="A node, and a directory with a copy of its files. Give this for every node.",
+)
+@click.option("-o", "--output", type=_FILE, help="Write to this file. It must not exist yet.")
+@click.pass_obj
+def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], output: Path | None) -> int:
+    """Convert upstream's files into a cluster file that means the same.
+
+    DIRECTORY has upstream's files; the default is /etc/ctdb. The node's own settings in them (addresses,
+    capabilities) are used for all nodes, unless --node gives the files of each node. The exit code is 1 if a
+    line had to be left out.
+    """
+    paths = _paths()
+    directories: dict[int | None, Paths] = {}
+    for text in nodes:
+        number, equals, path = text.partition("=")
+        if not equals or not number.isdecimal() or not Path(path).is_dir():
+            raise click.BadParameter(f"'{text}' is not NUMBER=DIRECTORY with an existing directory")
+        directories[int(number)] = files_in(paths, Path(path))
+    if directories and directory is not None:
+        raise click.UsageError("give DIRECTORY or --node, not both")
+    if not directories:
+        directories[None] = paths if directory is None else files_in(paths, directory)
+    imported = import_nodes(directories, str(output or paths.cluster), paths.etc)
+    text = cluster_text(imported.file)
+    if output is not None:
+        try:
+            mode = 0o640 if has_secrets(imported.file) else 0o666
+            fd = os.open(output, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+            with os.fdopen(fd, "w", encoding="utf-8") as stream:
+                stream.write(text)
+        except OSError as error:
+            raise ConfigError(f"cannot write '{output}': {error.strerror}") from error
+    for note in () if session.as_json else imported.notes:
+        click.echo(f"note: {note}", err=True)
+    facts = {"text": text, "file": None if output is None else str(output), "notes": list(imported.notes)}
+    session.show(facts, lambda _facts: text if output is None else "")
+    if not imported.left_out:
+        return 0
+    if not session.as_json:
+        lines = "a line was" if len(imported.left_out) == 1 else f"{len(imported.left_out)} lines were"
+        click.echo(f"{lines} left out, see the notes; check the cluster file before you use it", err=True)
+    return 1
+
+
+@config.command("apply")
+@click.argument("file", required=False, type=_FILE)
+@asks
+@click.option("-n", "--dry-run", cls=FormerlyN, is_flag=True, help="Only show what would be changed.")
+@click.option("--skip-unreachable", is_flag=True, help="Leave out nodes whose daemon cannot be reached.")
+@click.option(
+    "--via",
+    metavar="COMMAND",
+    help="Reach such nodes with this command, for example 'ssh root@{address}'. A shell command is appended.",
+)
+@click.option("--this-node", is_flag=True, help="Store FILE on this node only; - is standard input.")
+@_rolls_back
+@click.pass_obj
+def apply(
+    session: Session,
+    file: Path | None,
+    dry_run: bool,
+    skip_unreachable: bool,
+    via: str | None,
+    this_node: bool,
+    rollback_after: int,
+) -> int:
+    """Copy FILE to every node as its cluster file, and use what needs no restart.
+
+    The default for FILE is this node's own cluster file. All nodes check it first. If one of them finds a
+    mistake, nothing is changed on any node. Changes of nodes, public addresses, tunables, the log level and
+    options of event scripts take effect at once. The command lists what needs a restart.
+
+    If the cluster does not serve as before after the change, or if this command is interrupted, the nodes
+    roll the change back.
+
+    A node accepts programs that run as root, and variables that name such a program, from its own
+    administrator only. If FILE changes them, it is copied by ssh, or with --via.
+    """
+    ways = Ways(
+        only_say=dry_run,
+        skip_unreachable=skip_unreachable,
+        via=via,
+        this_node=this_node,
+        rollback_after_s=rollback_after,
+    )
+    return apply_file(session, _paths(), file, ways)
+
+
+def _complete_names(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
+    names = (name.replace(" ", "-") for name in HEADINGS)
+    return [name for name in names if name.lower().startswith(begun.lower())]
+
+
+@config.command("set")
+@click.argument("name", shell_complete=_complete_names)
+@click.argument("value")
+@click.option("-n", "--node", type=NODE, metavar="NODE", help="Set it for this node alone (number or name).")
+@click.option("--script", metavar="SCRIPT", help="NAME is an option of this event script, or of 'all'.")
+@asks
+@click.option("--dry-run", is_flag=True, help="Only show what would be changed.")
+@click.option("--skip-unreachable", is_flag=True, help="Leave out nodes whose daemon cannot be reached.")
+@_rolls_back
+@click.pass_obj
+def set_(
+    session: Session,
+    name: str,
+    value: str,
+    node: int | None,
+    script: str | None,
+    dry_run: bool,
+    skip_unreachable: bool,
+    rollback_after: int,
+) -> int:
+    """Change one value in the cluster file, and apply the file on every node.
+
+    NAME is a setting (log-level), a tunable (MonitorInterval) or an option of event scripts
+    (CTDB_SAMBA_SKIP_SHARE_CHECK). Comments and all other lines of the file stay as they are.
+    """
+    paths = _paths()
+    before = cluster_text_of(paths.cluster)
+    text = with_setting(before, str(paths.cluster), name, value, node=node, script=script)
+    ways = Ways(
+        only_say=dry_run, skip_unreachable=skip_unreachable, via=None, rollback_after_s=rollback_after
+    )
+    return apply_text(session, paths, text, paths.cluster, ways, made_from=before)
+
+
+def _paths() -> Paths:
+    return Paths.from_environment(os.environ)
+
+
+def _told(findings: list[Finding]) -> str:
+    lines = [f"{each.level}: {each.text}" for each in findings]
+    errors = sum(each.is_error for each in findings)
+    if sys.stdout.isatty():
+        lines = [click.style(line, fg="red" if line.startswith("error") else "yellow") for line in lines]
+    counts = (_count(errors, "mistake"), _count(len(findings) - errors, "warning"))
+    lines.append(", ".join(filter(None, counts)) or "no mistakes found")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _count(number: int, word: str) -> str:
+    return f"{number} {word}{'s' if number > 1 else ''}" if number else ""

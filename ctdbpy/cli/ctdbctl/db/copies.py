@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl db accept-stale`, `kept` and `dismiss`: decisions about copies of databases."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+
+from ctdbpy.admin.commands.targets import target
+from ctdbpy.cli.ctdbctl.db.group import db
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, NodeType, answers, asks
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.errors import ClientError
+from ctdbpy.store.kept_copies import database_of
+from ctdbpy.wire.controls import Control, decode_reply
+
+#: How long to wait for an election that is under way.
+_LEADER_WAIT_S: Final = 5.0
+
+
+@db.command("accept-stale")
+@asks
+@click.pass_obj
+def accept_stale(session: Session) -> None:
+    """Let the cluster serve although a node that is away may have newer persistent databases.
+
+    If that node returns with other changes than the cluster has made meanwhile, its copies are kept as files.
+    """
+    session.confirm("users, passwords and shares that were changed last may be missing")
+    with session.cluster() as cluster:
+        if (leader := cluster.leader(_LEADER_WAIT_S)) is None:
+            raise ClientError("cannot accept stale databases: no node leads; 'ctdbctl status' says why")
+        cluster.connection.ask(Control.ACCEPT_STALE, destnode=leader)
+    session.done("the cluster goes on with the databases that it has")
+
+
+@db.command("kept")
+@answers
+def kept(session: Session) -> Answer:
+    """Show the files in which the connected nodes keep copies that were replaced or damaged.
+
+    `db show-backup` shows the records of such a file, and `db restore` brings them back, on its node.
+    """
+    with session.cluster() as cluster:
+        found = _kept(cluster)
+    return {"kept": [{"node": pnn, "database": database_of(path), "file": path} for pnn, path in found]}
+
+
+@db.command("dismiss")
+@click.argument("name", required=False, default="", metavar="[DB]")
+@click.option("--node", type=NodeType(), help="Only on this node.")
+@click.pass_obj
+def dismiss(session: Session, name: str, node: int | None) -> None:
+    """Stop reporting the kept copies of DB, or of all databases, on the connected nodes.
+
+    The files stay, and their names get the ending `.dismissed`. Delete them when you no longer need them.
+    """
+    with session.cluster() as cluster:
+        only = None if node is None else target(cluster.connection, node)
+        found = [
+            pnn for pnn, path in _kept(cluster) if only in (None, pnn) and name in ("", database_of(path))
+        ]
+        for pnn in sorted(set(found)):
+            cluster.connection.ask(Control.DISMISS_KEPT_COPIES, name, destnode=pnn)
+    text = "1 kept copy is" if len(found) == 1 else f"{len(found)} kept copies are"
+    session.done(f"{text} dismissed", dismissed=len(found))
+
+
+def _kept(cluster: Cluster) -> list[tuple[int, str]]:
+    """Node and path of each kept copy. ctdbd and earlier releases refuse the question, and keep none."""
+    replies = cluster.connection.controls(Control.GET_KEPT_COPIES, nodes=connected(cluster.nodes()))
+    return [
+        (pnn, path)
+        for pnn, reply in sorted(replies.items())
+        if reply.status == 0
+        for path in decode_reply(Control.GET_KEPT_COPIES, reply.data).splitlines()
+    ]

@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl fence`: whether lost nodes could be fenced, and which were."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from ctdbpy.admin.commands import fences
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, group
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.why import local
+
+_Answer = dict[str, Any]
+
+fence = group("Fence devices, which switch off lost nodes.")
+
+
+@fence.command("status")
+@click.pass_obj
+def status(session: Session) -> int:
+    """Show the fence devices of all nodes, as each node has found them. Exits with 1 if one does not work.
+
+    Nodes ask the devices when they start, and then once an hour.
+    """
+    return _show(session, session.run(fences.status))
+
+
+@fence.command("test")
+@click.argument("pnn", type=NODE, metavar="NODE")
+@click.pass_obj
+def test(session: Session, pnn: int) -> int:
+    """Ask the fence devices of NODE now, from every other node. Nothing is switched off.
+
+    Warns if a device is too slow for its timeout. Exits with 1 if a device does not work.
+    """
+    return _show(session, session.run(fences.test, node=pnn))
+
+
+@fence.command("history")
+@click.pass_obj
+def history(session: Session) -> None:
+    """Show which nodes were fenced, as the nodes remember it since they started."""
+    session.show(session.run(fences.history), _history_text)
+
+
+def _show(session: Session, report: fences.FenceReport) -> int:
+    session.show(report, _status_text)
+    return int(any(device.error for device in report.devices))
+
+
+def _status_text(answer: _Answer) -> str:
+    lines = []
+    for device in answer["devices"]:
+        asked_by = ", ".join(map(str, device["asked_by"]))
+        said = device["error"] or (
+            "cannot be asked" if device["state"] == fences.UNKNOWN else device["state"]
+        )
+        took = "" if device["seconds"] is None else f", took {device['seconds']:.1f} s"
+        lines.append(
+            f"node {device['node']}, {device['order']}. {device['device']}: {said} "
+            f"[asked by node {asked_by}, {local(device['at'])}{took}]"
+        )
+        if device["warning"]:
+            lines.append(f"    WARNING: {device['warning']}")
+    lines += [
+        f"node {each['node']}: a watchdog resets it after {each['seconds']:g} s"
+        for each in answer["watchdogs"]
+    ]
+    return "".join(f"{line}\n" for line in lines or ["no fence device is configured, or none was asked yet"])
+
+
+def _history_text(answer: _Answer) -> str:
+    lines = [
+        f"{local(each['at'])} node {each['node']}: {each['text']} [node {each['told_by']} says]"
+        for each in answer["fences"]
+    ]
+    return "".join(f"{line}\n" for line in lines or ["no node was fenced"])

@@ -1,0 +1,285 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Building blocks for commands: groups, common options, and decorators that print a command's answer.
+
+    @node.command("uptime")
+    @about_node
+    @answers
+    def uptime(session: Session, node: int | None) -> Running:
+        '''Show since when a node's daemon runs.'''
+        with session.cluster() as cluster:
+            return nodes.uptime(cluster, node=node)
+
+The commands of a group are in a module of their own. It is imported only when one of them, or the group's
+help, is needed.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar, cast
+
+import click
+from click.shell_completion import CompletionItem
+
+from ctdbpy.admin.commands.answers import Answer as Typed
+from ctdbpy.cli.ctdbctl.framework.completers import complete_databases, complete_nodes
+from ctdbpy.cli.ctdbctl.framework.remote import need_remote
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.client.connection import NoDaemon
+from ctdbpy.wire.constants import UNKNOWN_PNN
+
+Answer = dict[str, Any]
+
+_P = ParamSpec("_P")
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+#: Names of nodes in cluster.yaml: letters, digits, dots and hyphens, at least one of them a letter.
+_NAME: Final = re.compile(r"(?=.*[A-Za-z])[A-Za-z0-9][A-Za-z0-9.-]*")
+
+
+class NodeType(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 has none
+    """A node, given by its number or its name. The command gets the number."""
+
+    name = "node"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        if isinstance(value, int):
+            return value
+        if value.isdecimal() and int(value) < UNKNOWN_PNN:
+            return int(value)
+        session = ctx.find_object(Session) if ctx is not None else None
+        if session is None or _NAME.fullmatch(value) is None:
+            self.fail(f"{value!r} is neither the number nor the name of a node", param, ctx)
+        try:
+            return session.find_node(value)
+        except NoDaemon as error:
+            self.fail(
+                f"{value!r} is not the number of a node, and names cannot be looked up: {error}", param, ctx
+            )
+
+    def shell_complete(
+        self, ctx: click.Context, param: click.Parameter, incomplete: str
+    ) -> list[CompletionItem]:
+        return [CompletionItem(each) for each in complete_nodes(ctx, param, incomplete)]
+
+
+NODE: Final = NodeType()
+
+
+class FormerlyN(click.Option):
+    """An option that is not about a node, and that scripts may still give as -n. Help does not show -n."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        record = super().get_help_record(ctx)
+        return None if record is None else (record[0].removeprefix("-n, "), record[1])
+
+
+class Command(click.Command):
+    """A command with the options --json and --only."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.params += [
+            click.Option(
+                ["--json"], is_flag=True, expose_value=False, callback=_set("as_json"), help="Answer in JSON."
+            ),
+            click.Option(
+                ["--only"],
+                metavar="FIELD",
+                expose_value=False,
+                callback=_set("only"),
+                help="Print only this field of the answer, one value on a line.",
+            ),
+        ]
+
+    def invoke(self, ctx: click.Context) -> Any:
+        if (session := ctx.find_object(Session)) is not None and session.api:
+            need_remote(ctx)
+        return super().invoke(ctx)
+
+
+class Group(click.Group):
+    """A group of such commands.
+
+    parts: Modules that add commands to the group when they are imported.
+    first: The sections at the top of the help: title -> names of commands.
+    aliases: Old name -> present name. Old names still work.
+    """
+
+    command_class = Command
+
+    def __init__(
+        self,
+        *args: Any,
+        parts: Sequence[str] = (),
+        first: Mapping[str, Sequence[str]] | None = None,
+        aliases: Mapping[str, str] | None = None,
+        **kwargs: Any,
+    ) -> None:
+        super().__init__(*args, **kwargs)
+        self._parts = parts
+        self._first = first or {}
+        self._aliases = aliases or {}
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        for part in self._parts:
+            importlib.import_module(part)
+        first = [name for names in self._first.values() for name in names]
+        return [*first, *(name for name in super().list_commands(ctx) if name not in first)]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        cmd_name = self._aliases.get(cmd_name, cmd_name)
+        found = super().get_command(ctx, cmd_name)
+        for part in self._parts:
+            if found is not None:
+                break
+            importlib.import_module(part)
+            found = super().get_command(ctx, cmd_name)
+        return found
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        names = self.list_commands(ctx)
+        sections = {**self._first}
+        sections["Other commands" if sections else "Commands"] = names[sum(map(len, sections.values())) :]
+        for title, members in sections.items():
+            if not members:
+                continue
+            found = [(name, self.get_command(ctx, name)) for name in members]
+            with formatter.section(title):
+                # Show whole first sentences. By default click cuts them to fit on the line.
+                formatter.write_dl(
+                    [
+                        (name, each.get_short_help_str(limit=200))
+                        for name, each in found
+                        if each is not None and not each.hidden
+                    ]
+                )
+
+
+class LazyGroup(Group):
+    """A group whose members are imported when they are needed: name -> (module, attribute, help)."""
+
+    def __init__(self, *args: Any, rows: Mapping[str, tuple[str, str, str]], **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._rows = rows
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self._rows)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        row = self._rows.get(self._aliases.get(cmd_name, cmd_name))
+        if row is None:
+            return None
+        found: click.Command = getattr(importlib.import_module(row[0]), row[1])
+        return found
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        with formatter.section("Commands"):
+            formatter.write_dl([(name, row[2]) for name, row in self._rows.items()])
+
+
+def group(
+    text: str,
+    *parts: str,
+    first: Mapping[str, Sequence[str]] | None = None,
+    aliases: Mapping[str, str] | None = None,
+) -> Group:
+    """A group with this help text. The other parameters are those of `Group`."""
+    return Group(help=text, parts=parts, first=first, aliases=aliases)
+
+
+def answers(function: Callable[Concatenate[Session, _P], Answer | Typed]) -> Callable[_P, None]:
+    """Make a command print the answer that its function returns."""
+
+    @functools.wraps(function)
+    def show(*args: _P.args, **kwargs: _P.kwargs) -> None:
+        session: Session = click.get_current_context().obj
+        session.show(function(session, *args, **kwargs))
+
+    return show
+
+
+def _set(field: str) -> Callable[[click.Context, click.Parameter, Any], None]:
+    def note(context: click.Context, _param: click.Parameter, value: Any) -> None:
+        # The option may stand before or after the command. The place where it is missing must not reset it.
+        if value is not None and value is not False:
+            setattr(context.find_object(Session), field, value)
+
+    return note
+
+
+def asks(function: _F) -> _F:
+    """Add the option --yes, for a command that calls Session.confirm."""
+    option = click.option(
+        "-y",
+        "--yes",
+        is_flag=True,
+        expose_value=False,
+        callback=_set("is_sure"),
+        help="Do it without asking.",
+    )
+    return option(function)
+
+
+def waits(function: _F) -> _F:
+    """Add the options --wait and --no-wait, for a command that takes a while."""
+    option = click.option(
+        "--wait/--no-wait",
+        default=None,
+        expose_value=False,
+        callback=_set_wait,
+        help="The command waits for the end. --wait prints what it waits for; --no-wait returns at once.",
+    )
+    return option(function)
+
+
+def _set_wait(context: click.Context, _param: click.Parameter, value: bool | None) -> None:
+    session = context.find_object(Session)
+    if session is not None and value is not None:
+        session.wait = value
+
+
+def about_node(function: _F) -> _F:
+    """Add the option --node, for a command about this node or another one."""
+    option = click.option(
+        "-n", "--node", type=NODE, metavar="NODE", help="The node (number or name), if it is not this one."
+    )
+    return option(function)
+
+
+def a_node(function: _F) -> _F:
+    """Add the argument NODE. Without it the command is about this node."""
+
+    @functools.wraps(function)
+    def choose(*args: Any, node: int | None, other: int | None, **kwargs: Any) -> Any:
+        return function(*args, node=other if node is None else node, **kwargs)
+
+    argument = click.argument("node", type=NODE, required=False, metavar="[NODE]")
+    # Accept -n as well, because commands with other arguments have it.
+    option = click.option("-n", "--node", "other", type=NODE, hidden=True)
+    return cast(_F, argument(option(choose)))
+
+
+def watches(function: _F) -> _F:
+    """Add the option --watch, which shows the answer again whenever it has changed."""
+
+    @functools.wraps(function)
+    def look(*args: Any, watch: bool, **kwargs: Any) -> Any:
+        if not watch:
+            return function(*args, **kwargs)
+        from ctdbpy.cli.ctdbctl.framework.watch import repeat
+
+        return repeat(click.get_current_context().obj, lambda: function(*args, **kwargs))
+
+    option = click.option(
+        "-w", "--watch", is_flag=True, help="Keep running, and show the answer again whenever it changes."
+    )
+    return cast(_F, option(look))
+
+
+def a_database(function: _F) -> _F:
+    """Add the argument DB: the name of a database, or its number with 0x."""
+    return click.argument("database", metavar="DB", shell_complete=complete_databases)(function)

@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Completions for the shell: nodes, addresses, databases, event scripts.
+
+The daemon has PATIENCE_S to answer. If anything fails, nothing is offered, and no error is printed.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Final
+
+import click
+
+from ctdbpy.admin.commands.targets import PATIENCE_S
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.names import node_names
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import CtdbpyError
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.structures import IfaceList, NodeMap, PublicIpList
+
+#: The type of a parameter's `shell_complete`.
+Completer = Callable[[click.Context, click.Parameter, str], list[str]]
+
+
+def _completer(find: Callable[[Connection], Iterable[str]]) -> Completer:
+    """A completer that offers what `find` gets from this node's daemon."""
+
+    def complete(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
+        return _known(find, begun)
+
+    return complete
+
+
+def _known(find: Callable[[Connection], Iterable[str]], begun: str) -> list[str]:
+    with (
+        suppress(CtdbpyError),
+        Connection(Paths.from_environment(os.environ).socket, timeout_s=PATIENCE_S) as connection,
+    ):
+        return [each for each in find(connection) if each.lower().startswith(begun.lower())]
+    return []
+
+
+def _find_nodes(connection: Connection) -> list[str]:
+    nodemap: NodeMap = connection.ask(Control.GET_NODEMAP)
+    numbers = [str(node.pnn) for node in nodemap.nodes if not node.flags & NodeFlag.DELETED]
+    return [*numbers, *node_names(connection).values()]
+
+
+def _find_addresses(connection: Connection) -> list[str]:
+    known: PublicIpList = connection.ask(Control.GET_PUBLIC_IPS)
+    return [each.address.host for each in known.ips]
+
+
+def _find_interfaces(connection: Connection) -> list[str]:
+    known: IfaceList = connection.ask(Control.GET_IFACES)
+    return [each.name for each in known.ifaces]
+
+
+def _find_databases(connection: Connection) -> list[str]:
+    from ctdbpy.client.databases import list_databases
+
+    return sorted(each.name for each in list_databases(connection, connection.pnn))
+
+
+complete_nodes: Final = _completer(_find_nodes)
+complete_addresses: Final = _completer(_find_addresses)
+complete_interfaces: Final = _completer(_find_interfaces)
+complete_databases: Final = _completer(_find_databases)
+
+
+def complete_scripts(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
+    """The event scripts of this host, enabled or not."""
+    from ctdbpy.cli.ctdbctl.script.enable import known_scripts
+
+    with suppress(CtdbpyError, OSError):
+        return [name for name in known_scripts() if name.startswith(begun)]
+    return []
+
+
+def complete_why(context: click.Context, param: click.Parameter, begun: str) -> list[str]:
+    """Arguments of `why`: nodes, addresses, `recovery`, and `record` with a database."""
+    words = context.params.get(param.name or "") or ()
+    if isinstance(words, tuple) and words[:1] == ("record",):
+        return _known(_find_databases, begun) if len(words) == 1 else []
+    found = [*_known(_find_nodes, begun), *_known(_find_addresses, begun)]
+    return found + [each for each in ("record", "recovery") if each.startswith(begun)]

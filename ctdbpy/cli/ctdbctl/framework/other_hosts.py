@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Runs `ctdbctl` on the hosts of a cluster, also on those where no daemon runs.
+
+On this host it runs in a process of its own, because it may hang. On other hosts it runs through ssh, or
+through the program that ONNODE_SSH names. Standard input and output may carry secrets: they stay in memory.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+from typing import IO, Final
+
+from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.errors import ClientError
+
+#: Stands for this host, in place of an address.
+HERE: Final = ""
+#: A host that has not answered by then counts as one that hangs.
+LOOK_LIMIT_S: Final = 60.0
+#: For changes: databases are sent, written and synced.
+CHANGE_LIMIT_S: Final = 3600.0
+
+_ADD_KEY: Final = (
+    "root must be able to log in there without a password: add a public key of this host's root "
+    "(~/.ssh/*.pub) to root's ~/.ssh/authorized_keys there"
+)
+#: What ssh, or the shell on the other host, says when it cannot run the command there, and the repair.
+_REPAIRS: Final = (
+    ("Permission denied", _ADD_KEY),
+    ("IDENTIFICATION HAS CHANGED", "if the host was installed anew, run 'ssh-keygen -R {address}' here"),
+    ("Host key verification failed", "run 'ssh {address} true' here once, and confirm the host's key"),
+    ("Connection refused", "start sshd there (Debian: package openssh-server)"),
+    ("timed out", "is the host on, and does its firewall let ssh through?"),
+    ("No route to host", "is the host on, and is this its address?"),
+    ("not found", "install the package ctdbpy there"),
+    ("No such command", "its ctdbpy is older: install the same package there as here"),
+)
+
+
+def ask_there(
+    address: str, words: list[str], stdin: IO[bytes] | None = None, *, limit_s: float = LOOK_LIMIT_S
+) -> dict[str, object]:
+    """Run `ctdbctl` with these words on a host, and return its JSON answer. Raises ClientError."""
+    with in_memory() as answer:
+        run_there(address, words, stdin=stdin, stdout=answer, limit_s=limit_s)
+        answer.seek(0)
+        try:
+            found: dict[str, object] = json.loads(answer.read())
+        except ValueError:
+            raise ClientError(f"cannot understand what {address} answers: is it the same release?") from None
+    return found
+
+
+def run_there(
+    address: str, words: list[str], *, stdin: IO[bytes] | None = None, stdout: IO[bytes], limit_s: float
+) -> None:
+    """Run `ctdbctl` with these words on the host with this address; HERE is this host. Raises ClientError."""
+    if address == HERE or host_has(address):
+        argv = [sys.executable, "-P", "-m", "ctdbpy.cli", *words]
+    else:
+        # Imported here because that module imports half of the program.
+        from ctdbpy.cli.ctdbctl.node.hosts import login
+
+        argv = [*login(), address, shlex.join(["ctdbctl", *words])]
+    with in_memory() as said:
+        try:
+            process = subprocess.Popen(argv, stdin=stdin or subprocess.DEVNULL, stdout=stdout, stderr=said)
+        except OSError as error:
+            install = "; install openssh-client" if argv[0] == "ssh" else ""
+            raise ClientError(f"cannot run '{argv[0]}': {error.strerror}{install}") from error
+        try:
+            code = process.wait(limit_s)
+        except subprocess.TimeoutExpired:
+            # Do not wait for its end: it may hang in the kernel.
+            process.kill()
+            raise ClientError(f"no answer in {limit_s:g} s") from None
+        if code != 0:
+            said.seek(0)
+            text = error_in(said.read().decode(errors="replace"), address)
+            raise ClientError(text or f"'{argv[0]}' ended with {code}")
+
+
+def error_in(said: str, address: str) -> str:
+    """The error in what a command printed on a host. If the login failed, with its repair."""
+    lines = [line.strip() for line in said.split("\n") if line.strip()]
+    own = [number for number, line in enumerate(lines) if line.startswith("ctdbctl: ")]
+    if own:  # It may have several lines.
+        return "\n".join(lines[own[-1] :]).removeprefix("ctdbctl: ")
+    # The login itself may have printed lines before the error.
+    text = "".join(lines[-1:])
+    repair = next((repair for sign, repair in _REPAIRS if sign in said), "")
+    return f"{text.rstrip('.')}; {repair.format(address=address)}" if repair else text
+
+
+def in_memory() -> IO[bytes]:
+    """A file in memory only, because it may hold secrets."""
+    return open(os.memfd_create("ctdbpy"), "w+b")

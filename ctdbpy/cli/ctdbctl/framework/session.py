@@ -1,0 +1,221 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What every command uses: the connection to the daemon, output, confirmation and progress."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar
+
+import click
+
+from ctdbpy.admin.commands.answers import Answer, names_in, record_of
+from ctdbpy.cli.ctdbctl.framework import fields, tables
+from ctdbpy.cli.ctdbctl.framework.remote import only_on_a_node
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.names import find_node, no_such_node, node_names
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.names import with_node_names
+
+if TYPE_CHECKING:
+    from ctdbpy.admin.remote.blocking import Client
+    from ctdbpy.client.nodes import Cluster
+
+_P = ParamSpec("_P")
+_A = TypeVar("_A", bound=Answer)
+
+#: Ample: a daemon that serves answers at once, and a recovery takes far less than this.
+TIMEOUT_S: Final = 10.0
+#: A command that changes something gives up after this time.
+WAIT_S: Final = 120.0
+
+_COLOURS: Final = {"OK": "green", "yes": "green", "NORMAL": "green"}
+_PAINTED: Final = frozenset({"state", "recovery_mode", "status", "health"})
+
+
+@dataclass(slots=True)
+class Session:
+    """The options of the program, and those that every command has."""
+
+    socket: str = ""
+    timeout_s: float = TIMEOUT_S
+    as_json: bool = False
+    is_sure: bool = False
+    wait: bool | None = None
+    is_waiting: bool = False
+    #: The one field to show, "" for the whole answer.
+    only: str = ""
+    #: Names of nodes by pnn. Empty before the first connection.
+    names: Mapping[int, str] = field(default_factory=dict)
+    #: True if several answers follow each other. In JSON each of them is one line.
+    is_compact: bool = False
+    #: Hosts whose API is asked in place of the daemon of this node, and the file with the credentials for it.
+    api: Sequence[str] = ()
+    credentials: str | None = None
+    #: Set while a command is repeated: gets its answers and texts in place of the terminal.
+    watch: Callable[[Mapping[str, Any], str], None] | None = None
+    #: True once an answer, or its beginning, has been printed.
+    has_answered: bool = False
+    _client: Client | None = None
+
+    def connect(self) -> Connection:
+        """A connection to the daemon of this node. Raises ClientError."""
+        if self.api:
+            raise only_on_a_node()
+        connection = Connection(self.socket, timeout_s=self.timeout_s)
+        try:
+            self.names = node_names(connection)
+        except ClientError:
+            connection.close()
+            raise
+        return connection
+
+    def find_node(self, name: str) -> int:
+        """The number of the node with this name. Raises ClientError."""
+        if self.api:
+            # Imported here because most commands do without it.
+            from ctdbpy.admin.commands import nodes
+
+            known = {each.node: each.name or "" for each in self.run(nodes.list_).nodes}
+            found = [pnn for pnn, each in known.items() if each.lower() == name.lower()]
+            if not found:
+                raise no_such_node(f"'{name}'", known, known)
+            return found[0]
+        with self.connect() as connection:
+            return find_node(connection, name)
+
+    def named(self, text: str) -> str:
+        """Add the names of nodes after their numbers, in a text for people."""
+        return with_node_names(text, self.names)
+
+    @contextmanager
+    def cluster(self) -> Iterator[Cluster]:
+        """The cluster, through a connection to this node's daemon. Shows progress."""
+        from ctdbpy.client.nodes import Cluster
+
+        with self.connect() as connection:
+            try:
+                yield Cluster(connection, limit_s=WAIT_S, progress=self.progress)
+            finally:
+                self.clear_progress()
+
+    def run(self, command: Callable[Concatenate[Cluster, _P], _A], *args: _P.args, **kwargs: _P.kwargs) -> _A:
+        """Run a command of `ctdbpy.admin.commands`, here or through the API. Raises ClientError."""
+        if not self.api:
+            with self.cluster() as cluster:
+                return command(cluster, *args, **kwargs)
+        return self.client().call(command, *args, **kwargs)
+
+    def client(self) -> Client:
+        """The connection to the API, the same one until `close`. Raises ClientError."""
+        if self._client is None:
+            # Imported here because it loads gRPC.
+            from ctdbpy.admin.remote.blocking import Client
+
+            self._client = Client(
+                *self.api, credentials=self.credentials, timeout_s=self.timeout_s, limit_s=WAIT_S
+            )
+            self.names = names_in(self._client.nodes.list())
+        return self._client
+
+    def close(self) -> None:
+        """Close the connection to the API."""
+        if self._client is not None:
+            self._client.close()
+
+    def show(self, answer: Mapping[str, Any] | Answer, to_text: Callable[[Any], str] | None = None) -> None:
+        """Print an answer: as text, as JSON, or one field of it alone."""
+        record = record_of(answer)
+        text = self._text(record, to_text)
+        self.has_answered = True
+        if self.watch is not None:
+            self.watch(record, text)
+        else:
+            click.echo(text, nl=False)
+
+    def _text(self, answer: Mapping[str, Any], to_text: Callable[[Any], str] | None) -> str:
+        if self.only:
+            found = fields.values(fields.for_programs(answer, self.names), self.only)
+            return "".join(f"{each}\n" for each in found)
+        if self.as_json:
+            indent = None if self.is_compact else 2
+            answer = fields.for_programs(answer, self.names)
+            return json.dumps(answer, indent=indent, ensure_ascii=False) + "\n"
+        # Add names before tables are made, so that the columns have room for them.
+        answer = fields.with_names(answer, self.names)
+        if to_text is not None:
+            return self.named(to_text(answer))
+        return tables.text_of(answer, terminal_width(), paint)
+
+    def show_error(self, text: str, exit_code: int) -> None:
+        """With --json, print an error in place of the answer. A single answer stays a single document."""
+        if self.as_json and not self.only and (self.is_compact or not self.has_answered):
+            click.echo(json.dumps({"error": text, "exit_code": exit_code}))
+
+    def done(self, text: str, **facts: object) -> None:
+        """Print that something has been done."""
+        self.clear_progress()
+        self.show({"done": text, **facts}, lambda answer: f"{answer['done']}\n")
+
+    def tell(self, done: Answer) -> None:
+        """Print what a command has done."""
+        facts = {name: value for name, value in record_of(done).items() if value is not None}
+        self.done(facts.pop("done"), **facts)
+
+    def confirm(self, what: str) -> None:
+        """Ask the user whether to go on, unless --yes is given.
+
+        Without a terminal nobody can answer: raises ClientError. The answer "no" ends the program.
+        """
+        if self.is_sure:
+            return
+        if not (sys.stdin.isatty() and sys.stderr.isatty()):
+            raise ClientError(f"cannot go on without a confirmation: {what}; add --yes")
+        click.confirm(f"{self.named(what)}. Go on?", abort=True, err=True)
+
+    # -- progress ----------------------------------------------------------------------------
+
+    def progress(self, what: str) -> None:
+        """Show what the command waits for.
+
+        On a terminal this is one line that changes. Elsewhere there are lines only with --wait.
+        """
+        what = self.named(what)
+        if sys.stderr.isatty():
+            width = terminal_width(sys.stderr.fileno()) or 80
+            sys.stderr.write(f"\r\x1b[K{f'waiting until {what}'[: width - 1]}")
+            sys.stderr.flush()
+            self.is_waiting = True
+        elif self.wait:
+            sys.stderr.write(f"waiting until {what}\n")
+
+    def clear_progress(self) -> None:
+        """Remove the progress line from the terminal."""
+        if self.is_waiting:
+            sys.stderr.write("\r\x1b[K")
+            sys.stderr.flush()
+            self.is_waiting = False
+
+
+def terminal_width(descriptor: int | None = None) -> int | None:
+    """The width of the terminal in characters; None if the output does not go to a terminal."""
+    stream = sys.stdout.fileno if descriptor is None else None
+    try:
+        number = stream() if stream is not None else descriptor
+        if number is None or not os.isatty(number):
+            return None
+    except (OSError, ValueError):
+        return None
+    return shutil.get_terminal_size().columns
+
+
+def paint(column: str, text: str) -> str:
+    """Colour words about states, if the output is a terminal and NO_COLOR is not set."""
+    if column not in _PAINTED or "NO_COLOR" in os.environ or terminal_width() is None:
+        return text
+    return click.style(text, fg=_COLOURS.get(text, "red"))

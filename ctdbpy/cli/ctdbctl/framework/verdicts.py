@@ -1,0 +1,16 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""How commands show the findings of a verdict about the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ctdbpy.cli.ctdbctl.framework.commands import Answer
+
+
+def findings_text(findings: Sequence[Answer]) -> str:
+    """Each finding with its repair below it."""
+    return "".join(
+        f"{each['level']}: {each['text']}\n" + (f"    repair: {each['repair']}\n" if each["repair"] else "")
+        for each in findings
+    )

@@ -1,0 +1,125 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl ip connections` and the like: TCP connections of clients to public addresses."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from ctdbpy.admin.commands import addresses as commands
+from ctdbpy.cli.ctdbctl.framework.commands import about_node, answers, asks
+from ctdbpy.cli.ctdbctl.framework.completers import complete_addresses
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.ip.group import ip
+from ctdbpy.client.addresses import parse_endpoint
+from ctdbpy.errors import ClientError, HostError
+from ctdbpy.wire.structures import Connection
+
+_PAIR = "[CLIENT:PORT ADDRESS:PORT]"
+
+
+@ip.command("connections")
+@click.argument("address", shell_complete=complete_addresses)
+@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Show only connections to this port.")
+@about_node
+@answers
+def connections(session: Session, address: str, port: int, node: int | None) -> commands.Connections:
+    """Show clients' connections to an address. The next node that serves it has to wake them."""
+    return session.run(commands.connections, address=address, port=port, node=node)
+
+
+@ip.command("connection-add")
+@click.argument("ends", nargs=-1, metavar=_PAIR)
+@about_node
+@click.pass_obj
+def connection_add(session: Session, ends: tuple[str, ...], node: int | None) -> None:
+    """Add a connection that the next node has to wake. Without arguments, read them from stdin."""
+    session.tell(session.run(commands.connection_add, connections=_connections(ends), node=node))
+
+
+@ip.command("connection-delete")
+@click.argument("ends", nargs=-1, metavar=_PAIR)
+@about_node
+@click.pass_obj
+def connection_delete(session: Session, ends: tuple[str, ...], node: int | None) -> None:
+    """Delete a connection that the next node has to wake. Without arguments, read them from stdin."""
+    session.tell(session.run(commands.connection_delete, connections=_connections(ends), node=node))
+
+
+@ip.command("wake")
+@click.argument("ends", nargs=-1, metavar="[FROM:PORT TO:PORT]")
+@click.pass_obj
+def wake(session: Session, ends: tuple[str, ...]) -> None:
+    """Wake the other end of a connection (tickle). Without arguments, read them from stdin."""
+    from ctdbpy.host.ip.announcements import bytes_of
+    from ctdbpy.host.ip.connections import RawSender
+    from ctdbpy.host.ip.raw_packets import tickle
+
+    pairs = _pairs(ends)
+    try:
+        sender = RawSender()
+    except (OSError, HostError) as error:
+        raise ClientError(f"cannot send raw packets: {error}; this needs root") from error
+    try:
+        for each in pairs:
+            to = bytes_of(each.dst.host)
+            sender.send(tickle(bytes_of(each.src.host), each.src.port, to, each.dst.port), to)
+    except OSError as error:
+        raise ClientError(f"cannot wake {each.dst.host} port {each.dst.port}: {error.strerror}") from error
+    finally:
+        sender.close()
+    session.done(f"{len(pairs)} connections are woken")
+
+
+@ip.command("kill")
+@click.argument("ends", nargs=-1, metavar=_PAIR)
+@asks
+@click.pass_obj
+def kill(session: Session, ends: tuple[str, ...]) -> None:
+    """End clients' connections to addresses of this host. Without arguments, read them from stdin."""
+    from ctdbpy.host.ip import connections
+    from ctdbpy.host.ip.announcements import bytes_of
+    from ctdbpy.host.ip.netlink import Netlink
+
+    pairs = _pairs(ends)
+    session.confirm(f"{len(pairs)} connections of clients will end")
+    wanted = {
+        (bytes_of(each.dst.host), each.dst.port, bytes_of(each.src.host), each.src.port) for each in pairs
+    }
+    try:
+        netlink = Netlink(connections.FAMILY)
+        try:
+            chosen = [
+                each
+                for each in connections.list_sockets(netlink, {address for address, *_ in wanted})
+                if (each.address, each.port, each.client, each.client_port) in wanted
+            ]
+            trouble = connections.destroy(netlink, chosen)
+        finally:
+            netlink.close()
+    except OSError as error:
+        trouble = error
+    if trouble is not None:
+        raise ClientError(f"cannot end connections: {trouble.strerror}; this needs root") from trouble
+    session.done(f"{len(chosen)} of {len(pairs)} connections were there, and have ended", ended=len(chosen))
+
+
+def _connections(ends: tuple[str, ...]) -> tuple[commands.ClientConnection, ...]:
+    return tuple(
+        commands.ClientConnection(each.src.host, each.src.port, each.dst.host, each.dst.port)
+        for each in _pairs(ends)
+    )
+
+
+def _pairs(ends: tuple[str, ...]) -> list[Connection]:
+    if ends:
+        return [_pair(list(ends))]
+    lines = (line.split("#", 1)[0].split() for line in sys.stdin)
+    return [_pair(words) for words in lines if words]
+
+
+def _pair(words: list[str]) -> Connection:
+    if len(words) != 2:
+        raise click.UsageError("a connection is two ends, each an address and a port")
+    return Connection(parse_endpoint(words[0]), parse_endpoint(words[1]))

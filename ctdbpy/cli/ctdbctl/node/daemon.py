@@ -1,0 +1,177 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl node pid`, `uptime`, `role` and the like: commands about the daemon of a node, and its roles."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import datetime
+
+import click
+
+from ctdbpy.admin.commands import daemons
+from ctdbpy.admin.commands import nodes as commands
+from ctdbpy.admin.commands.targets import target
+from ctdbpy.cli.ctdbctl.framework import tables
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, Answer, a_node, about_node, answers
+from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
+from ctdbpy.cli.ctdbctl.node.group import node as nodes
+from ctdbpy.client.connection import TimeUp
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import RunState
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.srvids import SRVID_MEM_DUMP
+from ctdbpy.wire.structures import SrvidMessage
+
+
+@nodes.command("pnn")
+@answers
+def pnn(session: Session) -> Answer:
+    """Show this node's number."""
+    return {"pnn": session.run(daemons.pid).node}
+
+
+@nodes.command("ping")
+@a_node
+@answers
+def ping(session: Session, node: int | None) -> commands.Ping:
+    """Check whether a node's daemon answers, and how fast."""
+    return session.run(commands.ping, node=node)
+
+
+@nodes.command("uptime")
+@a_node
+@answers
+def uptime(session: Session, node: int | None) -> Answer:
+    """Show since when a node's daemon runs, and its last recovery."""
+    found = session.run(commands.uptime, node=node)
+    return {
+        "node": found.node,
+        "now": _moment(found.now_at),
+        "started": _moment(found.started_at),
+        "last_recovery": _moment(found.last_recovery_at),
+        "last_recovery_seconds": found.last_recovery_seconds,
+    }
+
+
+@nodes.command("runstate")
+@a_node
+@click.option("--is", "wanted", multiple=True, metavar="STATE", help="Exit with 1 unless it is one of these.")
+@click.pass_obj
+def runstate(session: Session, node: int | None, wanted: tuple[str, ...]) -> int:
+    """Show the run state of a node's daemon: init, setup, first_recovery, startup, running, shutdown."""
+    known = {each.name.lower() for each in RunState}
+    for name in wanted:
+        if name.lower() not in known:
+            raise click.BadParameter(f"{name!r} is none of {', '.join(sorted(known))}")
+    found = session.run(daemons.runstate, node=node)
+    session.show(found)
+    return int(bool(wanted) and found.run_state.lower() not in [name.lower() for name in wanted])
+
+
+@nodes.command("pid")
+@a_node
+@answers
+def pid(session: Session, node: int | None) -> daemons.DaemonPid:
+    """Show the process id of a node's daemon."""
+    return session.run(daemons.pid, node=node)
+
+
+@nodes.command("process")
+@click.argument("process", type=int)
+@click.option(
+    "--srvid", type=str, metavar="NUMBER", help="Also check that it has registered this message number."
+)
+@about_node
+@click.pass_obj
+def process(session: Session, process: int, srvid: str | None, node: int | None) -> int:
+    """Check whether the process with the id PROCESS is a client of the daemon. The exit code is 1 if not."""
+    number = _integer(srvid) if srvid is not None else 0
+    found = session.run(daemons.process, process=process, srvid=number, node=node)
+    session.show(found)
+    return int(not found.exists)
+
+
+@nodes.command("role")
+@click.argument("words", nargs=-1, metavar="[NODE | leader on|off | lmaster on|off]")
+@about_node
+@click.pass_context
+def role(context: click.Context, words: tuple[str, ...], node: int | None) -> None:
+    """Show whether a node may be leader and lmaster, or change that until its daemon ends."""
+    session: Session = context.obj
+    match words:
+        case ("leader" | "lmaster" as name, "on" | "off" as state):
+            session.tell(session.run(commands.set_role, role=name, allowed=state == "on", node=node))
+            return
+        case (word,):
+            node = NODE.convert(word, None, context)
+        case ():
+            pass
+        case _:
+            raise click.UsageError("give a node, or a role (leader, lmaster) and on or off")
+    session.show(session.run(commands.roles, node=node))
+
+
+@nodes.command("memory")
+@a_node
+@click.option(
+    "--recovery", is_flag=True, help="In JSON, have the `report` of the part that leads the cluster."
+)
+@click.pass_obj
+def memory(session: Session, node: int | None, recovery: bool) -> None:
+    """Show how much memory a node's daemon and its helpers use. Run it on that node."""
+    with session.cluster() as cluster:
+        connection = cluster.connection
+        number = target(connection, node)
+        answer: Answer = {"node": number}
+        if number == connection.pnn:
+            answer["processes"] = _processes(connection.control(Control.GET_PID).status)
+        if not recovery:
+            answer["report"] = connection.ask(Control.DUMP_MEMORY, destnode=number)
+        else:
+            srvid = cluster.next_srvid()
+            connection.listen(srvid)
+            connection.message(number, SRVID_MEM_DUMP, SrvidMessage(connection.pnn, srvid).pack())
+            said = connection.message_to(srvid, timeout_s=connection.timeout_s)
+            if said is None:
+                raise TimeUp(f"cannot get a memory report from node {number}: no answer in time")
+            answer["report"] = said.data.split(b"\0", 1)[0].decode(errors="replace")
+    session.show(answer, _memory_text)
+
+
+def _processes(pid: int) -> list[Answer]:
+    """The daemon and its helpers, with their memory. Shared pages are divided between the processes (PSS)."""
+    import psutil
+
+    rows = []
+    try:
+        daemon = psutil.Process(pid)
+        for each in (daemon, *daemon.children(recursive=True)):
+            with suppress(psutil.Error):
+                words = [word for word in each.cmdline() if word.startswith("ctdbpy.")]
+                name = words[0] if words else each.name()
+                taken = each.memory_full_info().pss
+                rows.append({"process": name, "pid": each.pid, "megabytes": round(taken / 1_000_000, 1)})
+    except psutil.Error:
+        pass
+    return rows
+
+
+def _memory_text(answer: Answer) -> str:
+    rows = answer.get("processes")
+    if not rows:
+        return (
+            f"the memory of node {answer['node']} can only be seen there: run `ctdbctl node memory` on it\n"
+        )
+    total = sum(row["megabytes"] for row in rows)
+    return f"{tables.table_text(rows, terminal_width())}{total:.1f} MB in all\n"
+
+
+def _moment(at: str | None) -> str | None:
+    return None if at is None else datetime.fromisoformat(at).astimezone().isoformat(" ", "seconds")
+
+
+def _integer(text: str) -> int:
+    try:
+        return int(text, 0)
+    except ValueError:
+        raise ClientError(f"cannot use '{text}': it is not a number") from None

@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl page`: a link that opens the web page and logs in, once."""
+
+from __future__ import annotations
+
+import asyncio
+import getpass
+import os
+import socket
+from pathlib import Path
+from typing import Final
+
+import click
+
+from ctdbpy.admin.access.login_links import LINK_LIMIT_S, PAGE_SOCKET, make_link
+from ctdbpy.cli.ctdbctl.framework.commands import Command
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.client.tasks import until_one_ends
+from ctdbpy.errors import ClientError
+
+#: The port on the administrator's computer that leads to the page.
+PORT: Final = 9386
+_READ_BYTES: Final = 64 * 1024
+
+
+@click.command(cls=Command)
+@click.option(
+    "--role",
+    type=click.Choice(("view", "operate", "administer")),
+    default="administer",
+    show_default=True,
+    help="What the browser may do: look, also take nodes out of service and back, or everything.",
+)
+@click.option(
+    "--port", type=click.IntRange(1, 65535), default=PORT, show_default=True, help="Port of your computer."
+)
+@click.option(
+    "--here", is_flag=True, help="Open a port of localhost for a browser on this host, until Ctrl-C."
+)
+@click.pass_obj
+def page(session: Session, role: str, port: int, here: bool) -> None:
+    """Print a link that opens the web page in a browser. It works once, within ten minutes.
+
+    The page is served on a Unix socket, which only root can open. So the browser comes to it by ssh.
+    """
+    run = Path(session.socket).parent
+    path = run / PAGE_SOCKET
+    if not path.is_socket():
+        raise ClientError(
+            "cannot open the page: ctdbpy-api does not run; 'systemctl enable --now ctdbpy-api' starts it"
+        )
+    token = make_link(run, os.environ.get("SUDO_USER") or getpass.getuser(), role)
+    if here:
+        asyncio.run(_serve_here(session, path, token))
+        return
+    host = socket.gethostname()
+    command = f"ssh -N -o ExitOnForwardFailure=yes -L {port}:{path} root@{host}"
+    link = f"http://localhost:{port}/#login={token}"
+    session.show(
+        {"command": command, "link": link, "seconds": int(LINK_LIMIT_S)},
+        lambda _answer: (
+            f"On your computer, run this and leave it running:\n\n    {command}\n\n"
+            f"Then open this link in its browser, within {LINK_LIMIT_S / 60:g} minutes. It works once:\n\n"
+            f"    {link}\n"
+        ),
+    )
+
+
+async def _serve_here(session: Session, path: Path, token: str) -> None:
+    """Pass connections to a new port of localhost on to the page's socket, until Ctrl-C."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            page_reader, page_writer = await asyncio.open_unix_connection(path)
+            await until_one_ends(_copy(reader, page_writer), _copy(page_reader, writer))
+        except OSError:
+            writer.close()
+
+    # The kernel chooses a free port, so no other program can have been waiting there for the token.
+    server = await asyncio.start_server(serve, "127.0.0.1", 0)
+    port = server.sockets[0].getsockname()[1]
+    link = f"http://localhost:{port}/#login={token}"
+    session.show(
+        {"link": link}, lambda _answer: f"Open this link, which works once. Ctrl-C ends it:\n\n    {link}\n"
+    )
+    async with server:
+        await server.serve_forever()
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    try:
+        while data := await reader.read(_READ_BYTES):
+            writer.write(data)
+            await writer.drain()
+    finally:
+        writer.close()

@@ -1,0 +1,189 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl`: ask the daemon of this node. Each group of commands has a module of its own.
+
+Exit codes: 0 done, 1 it could not be done (one line on stderr says why), 2 wrong usage.
+`node status` and `node exec` have further exit codes, which their help explains.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+import click
+
+import ctdbpy
+from ctdbpy.cli.ctdbctl.framework.commands import LazyGroup
+from ctdbpy.cli.ctdbctl.framework.session import TIMEOUT_S, Session
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import CtdbpyError
+
+EXIT_FAILED: Final = 1
+
+_CANNOT_WRITE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+
+#: Commands and groups: module, attribute and help text. The text is here so that --help need not import the
+#: modules.
+_ROWS: Final = {
+    "status": ("ctdbpy.cli.ctdbctl.status", "status", "Show the cluster at a glance."),
+    "why": ("ctdbpy.cli.ctdbctl.why", "why", "Explain the state of a node, or the place of an address."),
+    "events": ("ctdbpy.cli.ctdbctl.why", "events", "Show what happened to nodes."),
+    "top": ("ctdbpy.cli.ctdbctl.top.command", "top", "Watch the cluster at work."),
+    "page": ("ctdbpy.cli.ctdbctl.page", "page", "Open the web page: print a link that logs a browser in."),
+    "node": (
+        "ctdbpy.cli.ctdbctl.node.group",
+        "node",
+        "Nodes: states, draining, roles, counters, running commands.",
+    ),
+    "ip": ("ctdbpy.cli.ctdbctl.ip.group", "ip", "Public addresses, their interfaces and connections."),
+    "share": ("ctdbpy.cli.ctdbctl.share", "share", "SMB shares."),
+    "db": ("ctdbpy.cli.ctdbctl.db.group", "db", "Databases, their records, backups and modes."),
+    "script": (
+        "ctdbpy.cli.ctdbctl.script.group",
+        "event",
+        "Event scripts: show their results, run and enable them.",
+    ),
+    "tunable": (
+        "ctdbpy.cli.ctdbctl.tunable",
+        "tunable",
+        "Settings that can be changed while the daemon runs.",
+    ),
+    "cluster": (
+        "ctdbpy.cli.ctdbctl.cluster.group",
+        "cluster",
+        "A new cluster; leader, recovery, lmasters, cluster lock, cluster key.",
+    ),
+    "fence": ("ctdbpy.cli.ctdbctl.fence", "fence", "Fence devices, which switch off lost nodes."),
+    "o2cb": (
+        "ctdbpy.cli.ctdbctl.o2cb.group",
+        "o2cb",
+        "OCFS2's own cluster stack: settings, nodes, heartbeats.",
+    ),
+    "config": (
+        "ctdbpy.cli.ctdbctl.config.group",
+        "config",
+        "Show, check, change, import and apply the configuration.",
+    ),
+    "qualify": (
+        "ctdbpy.cli.ctdbctl.qualify.command",
+        "qualify",
+        "Test whether file system, nodes and network can carry a cluster.",
+    ),
+    "backup": (
+        "ctdbpy.cli.ctdbctl.backup.group",
+        "backup",
+        "Back up the whole cluster into one file, or restore it.",
+    ),
+    "api": ("ctdbpy.cli.ctdbctl.api", "api", "Who may use the cluster's API over the network."),
+    "log": ("ctdbpy.cli.ctdbctl.log", "log", "The daemon's log."),
+    "support-bundle": (
+        "ctdbpy.cli.ctdbctl.support_bundle.command",
+        "support_bundle",
+        "Collect in one file what helps to find a fault.",
+    ),
+    "completion": ("ctdbpy.cli.ctdbctl.completion", "completion", "Make a shell complete commands."),
+}
+
+
+@click.group(
+    cls=LazyGroup,
+    rows=_ROWS,
+    aliases={"event": "script"},
+    context_settings={"help_option_names": ["-h", "--help"]},
+    epilog="Exit codes: 0 done, 1 it could not be done, 2 wrong usage.",
+)
+@click.option(
+    "--socket", metavar="PATH", help="The daemon's socket. Default: CTDB_SOCKET, or /run/ctdb/ctdbd.socket."
+)
+@click.option(
+    "--api",
+    metavar="HOST[,HOST]",
+    default="",
+    help="Ask the API of these nodes, from any computer. It needs credentials: see 'ctdbctl api grant'.",
+)
+@click.option(
+    "--credentials",
+    metavar="FILE",
+    help="The credentials for --api. Default: CTDBPY_CREDENTIALS, or ~/.config/ctdbpy/credentials.pem.",
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(0.1, 3600),
+    default=TIMEOUT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for an answer.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@click.option(
+    "--only", default="", metavar="FIELD", help="Print only this field of the answer, one value on a line."
+)
+@click.version_option(ctdbpy.__version__, prog_name="ctdbctl", message="%(prog)s %(version)s")
+@click.pass_context
+def ctdbctl(
+    context: click.Context,
+    socket: str | None,
+    api: str,
+    credentials: str | None,
+    timeout: float,
+    as_json: bool,
+    only: str,
+) -> None:
+    """Ask the ctdbpy daemon of this node about the cluster."""
+    if context.resilient_parsing:  # a shell completes a word
+        return
+    session = context.ensure_object(Session)
+    session.socket = socket or str(Paths.from_environment(os.environ).socket)
+    session.api, session.credentials = tuple(filter(None, map(str.strip, api.split(",")))), credentials
+    session.timeout_s, session.as_json, session.only = timeout, as_json, only
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run one command. Returns its exit code."""
+    if sys.stdout is None:  # closed by the parent process: run the command all the same
+        sys.stdout = open(os.devnull, "w")  # noqa: SIM115
+    session = Session()
+    try:
+        code = _run(argv, session)
+        sys.stdout.flush()
+    except BrokenPipeError:
+        # The reader, such as `head`, has closed the pipe. Python would fail again when it flushes at exit.
+        _give_up_output()
+        return EXIT_FAILED
+    except OSError as error:
+        # Only failures to write the answer are handled here. Commands report errors of their own files.
+        if error.errno not in _CANNOT_WRITE or error.filename is not None:
+            raise
+        _give_up_output()
+        sys.stderr.write(f"ctdbctl: cannot write the answer: {error.strerror}\n")
+        return EXIT_FAILED
+    finally:
+        session.close()
+    return code
+
+
+def _run(argv: Sequence[str] | None, session: Session) -> int:
+    """Run the command, and report why it could not be done."""
+    try:
+        code = ctdbctl.main(argv, prog_name="ctdbctl", standalone_mode=False, obj=session)
+    except CtdbpyError as error:
+        sys.stdout.flush()
+        sys.stderr.write(f"ctdbctl: {session.named(str(error))}\n")
+        session.show_error(session.named(str(error)), EXIT_FAILED)
+        return EXIT_FAILED
+    except click.ClickException as error:
+        error.show()
+        # Parsing may have ended before it came to this option.
+        session.as_json |= "--json" in (sys.argv if argv is None else argv)
+        session.show_error(error.format_message(), error.exit_code)
+        return error.exit_code
+    except click.Abort:
+        return EXIT_FAILED
+    return code if isinstance(code, int) else 0
+
+
+def _give_up_output() -> None:
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

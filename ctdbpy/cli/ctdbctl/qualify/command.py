@@ -1,0 +1,228 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl qualify`: test whether a file system, the nodes and their network can carry the cluster.
+
+It starts a worker on each node as `node exec` runs commands: through ssh, or the program that ONNODE_SSH
+names. So it needs no daemon, and no daemon has to start programs for another node.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from types import FrameType
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, Command, asks
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.errors import ClientError
+
+if TYPE_CHECKING:
+    from ctdbpy.admin.qualify.report import Report
+    from ctdbpy.admin.qualify.run import Options
+
+#: Exit codes by verdict.
+_CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
+
+
+@click.command(cls=Command)
+@click.argument("path", required=False)
+@click.option("--full", "pace", flag_value="full", help="Take some minutes: test longer, and with more load.")
+@click.option(
+    "--gentle", "pace", flag_value="gentle", help="Make little load, while clients use the cluster."
+)
+@click.option("--tests", default="", metavar="NAMES", help="Only these tests or groups: locks,data.counter.")
+@click.option("--nodes", default="all", metavar="NODES", help="Only these nodes: 0,2-4. Default: all.")
+@click.option(
+    "-f", "--nodes-file", metavar="FILE", help="The nodes' addresses, if nothing is configured yet."
+)
+@click.option(
+    "--cut-off", type=NODE, metavar="NODE", help="Also cut this node off from the network for a minute."
+)
+@click.option(
+    "--cut-off-time",
+    type=click.IntRange(5, 900),
+    default=60,
+    metavar="SECONDS",
+    help="Cut it off for this long instead.",
+)
+@click.option(
+    "--nfs",
+    default="",
+    metavar="EXPORT",
+    help="With --cut-off: also lock by NFSv3, where PATH is this export.",
+)
+@click.option(
+    "--spare-address", default="", metavar="IP/PREFIX", help="Also move this unused address around."
+)
+@click.option(
+    "--html", type=click.Path(path_type=Path), metavar="FILE", help="Write the report as a web page."
+)
+@click.option("--last", is_flag=True, help="Show the last report again, without testing.")
+@click.option("--compare", is_flag=True, help="Show what has changed since the report before.")
+@click.option("--progress", is_flag=True, help="Print each test as it begins, also without a terminal.")
+@click.option("--worker", is_flag=True, hidden=True)
+@asks
+@click.pass_obj
+def qualify(
+    session: Session,
+    path: str | None,
+    pace: str | None,
+    tests: str,
+    nodes: str,
+    nodes_file: str | None,
+    cut_off: int | None,
+    cut_off_time: int,
+    nfs: str,
+    spare_address: str,
+    html: Path | None,
+    last: bool,
+    compare: bool,
+    progress: bool,
+    worker: bool,
+) -> int:
+    """Test whether the file system at PATH, the nodes and their network can carry the cluster.
+
+    The tests take a minute and leave nothing behind. They need no daemon, but root must be able to log in on
+    the other nodes without a password. Each node keeps the report.
+
+    Exit codes: 0 qualified, 3 not qualified, 4 something that the cluster needs was not tested.
+    """
+    if worker:
+        from ctdbpy.admin.qualify.worker import main
+
+        return main()
+    from ctdbpy.admin.qualify import saved_reports
+    from ctdbpy.admin.qualify.run import PACES, Options
+    from ctdbpy.cli.ctdbctl.qualify.text_report import text_of
+
+    session.wait = progress or None
+    if last or (compare and path is None):
+        report = saved_reports.newest(path)
+    elif path is None:
+        raise click.UsageError("name the directory where the cluster file system is mounted")
+    elif nfs and cut_off is None:
+        raise click.UsageError("--nfs measures a failover, and needs --cut-off NODE")
+    else:
+        only = tuple(each.strip() for each in tests.split(",") if each.strip())
+        options = Options(
+            path, PACES[pace or "quick"], only, cut_off, cut_off_time, _spare(spare_address), nfs_export=nfs
+        )
+        report = _test(session, options, nodes, nodes_file)
+    if html is not None:
+        _write_page(html, report)
+    if compare:
+        _show_changes(session, report)
+    else:
+        session.show(report.as_data(), lambda _answer: text_of(report))
+    return _CODES[report.verdict]
+
+
+def _spare(address: str) -> str:
+    """Check an address with its prefix length. Raises BadParameter."""
+    if address:
+        try:
+            is_good = "/" in address and ipaddress.ip_interface(address).version == 4
+        except ValueError:
+            is_good = False
+        if not is_good:
+            raise click.BadParameter(
+                f"{address!r} is not an IPv4 address with its prefix length, such as 192.0.2.9/24",
+                param_hint="--spare-address",
+            )
+    return address
+
+
+def _test(session: Session, options: Options, which: str, nodes_file: str | None) -> Report:
+    # Imported here because these modules import half of the program.
+    from ctdbpy.admin.qualify import run, table
+    from ctdbpy.admin.qualify.pool import Crew
+    from ctdbpy.cli.ctdbctl.framework.other_hosts import error_in
+    from ctdbpy.cli.ctdbctl.node.hosts import hosts_of, login
+
+    if not options.path.startswith("/"):
+        raise click.UsageError(
+            f"'{options.path}' is not a full path, and nodes have different working directories"
+        )
+    table.select(options.only)
+    commands: dict[int, tuple[str, list[str]]] = {}
+    for pnn, address in hosts_of(session, which, nodes_file):
+        if host_has(address):
+            if options.cut_off == pnn:
+                raise ClientError(
+                    f"cannot cut node {pnn} off: this program runs there; run it on another node"
+                )
+            commands[pnn] = (address, [sys.executable, "-P", "-m", "ctdbpy.cli", "qualify", "--worker"])
+        else:
+            commands[pnn] = (address, [*login(), address, "ctdbctl qualify --worker"])
+    if options.cut_off is not None:
+        session.confirm(
+            f"node {options.cut_off} will lose all its network connections for {options.cut_off_s:g} s"
+        )
+    with _orderly_end():
+        crew = Crew()
+        session.progress(f"workers run on {len(commands)} nodes")
+        try:
+            missing = {pnn: error_in(why, commands[pnn][0]) for pnn, why in crew.start(commands).items()}
+            return run.run(crew, replace(options, names=session.names), missing, _Progress(session))
+        finally:
+            crew.close()
+            session.clear_progress()
+
+
+class _Progress:
+    """Shows which test runs, and how long the rest takes."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    def __call__(self, title: str, done: int, count: int, left_s: float) -> None:
+        self._session.progress(f"all tests are done, {left_s:.0f} s left; {done + 1} of {count}: {title}")
+
+
+@contextmanager
+def _orderly_end() -> Iterator[None]:
+    """Treat a request to end like Ctrl-C: the tests clean up, and there is a report."""
+
+    def interrupt(_number: int, _frame: FrameType | None) -> None:
+        raise KeyboardInterrupt
+
+    before = {number: signal.signal(number, interrupt) for number in (signal.SIGTERM, signal.SIGHUP)}
+    try:
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+def _write_page(file: Path, report: Report) -> None:
+    from ctdbpy.admin.qualify.html_report import page_of
+
+    try:
+        file.write_text(page_of(report), encoding="utf-8")
+    except OSError as error:
+        raise ClientError(f"cannot write '{file}': {error.strerror}") from error
+
+
+def _show_changes(session: Session, report: Report) -> None:
+    from ctdbpy.admin.qualify import saved_reports
+    from ctdbpy.admin.qualify.report import compare
+    from ctdbpy.cli.ctdbctl.qualify.text_report import changes_text
+
+    before = saved_reports.before(report)
+    changes = compare(before, report)
+    answer = {
+        "verdict": report.verdict.value,
+        "verdict_before": before.verdict.value,
+        "changes": [
+            {"subject": each.subject, "before": each.before, "after": each.after} for each in changes
+        ],
+    }
+    session.show(answer, lambda _answer: changes_text(before, report, changes))

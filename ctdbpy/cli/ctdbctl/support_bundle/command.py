@@ -1,0 +1,275 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl support-bundle`: collect in one file what helps to find a fault, without secrets."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import shlex
+import socket
+import subprocess
+import sys
+import tarfile
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+import ctdbpy
+from ctdbpy.cli.ctdbctl.framework.commands import Command
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.program import ctdbctl, main
+from ctdbpy.cli.ctdbctl.support_bundle.forked import run_forked
+from ctdbpy.cli.ctdbctl.support_bundle.masking import mask_data, mask_text
+from ctdbpy.config.configuration import load
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ClientError, ConfigError
+
+#: Of longer logs and files, only the last part is taken.
+TAIL_BYTES: Final = 8 << 20
+LOG_LINES: Final = 40_000
+#: Samba may have a log for each client. Only this many are taken, those written to last, and only the end of
+#: each.
+SAMBA_LOGS: Final = 10
+_SAMBA_LOG_BYTES: Final = 1 << 20
+_SAMBA_LOGS: Final = Path("/var/log/samba")
+#: The time limit of each question. The bundle lists questions without an answer.
+_LIMIT_S: Final = 20.0
+
+#: Questions about the configuration files. They are also answered without a daemon.
+_OF_FILES: Final = ("node file", "config show", "config check")
+#: Questions to this node's daemon. If the first one fails, no daemon runs, and the others are left out.
+_QUESTIONS: Final = (
+    "status",
+    "why",
+    "events",
+    "node list",
+    "cluster leader",
+    "cluster lmasters",
+    "cluster lock",
+    "cluster mode",
+    "ip list",
+    "ip interfaces",
+    "db list",
+    "event list",
+    *(f"event status {event}" for event in ("startup", "monitor", "takeip", "releaseip", "ipreallocated")),
+    "config show --running",
+)
+#: Questions about every connected node, through this node's daemon.
+_OF_EACH: Final = (
+    "node uptime NODE",
+    "node runstate NODE",
+    "node roles NODE",
+    "node statistics NODE",
+    "tunable list -n NODE",
+    "why NODE",
+)
+#: Part of the error text of `event status` for an event that has never run. It counts as an answer.
+_NEVER_RUN: Final = "it has never run"
+_SYSTEM: Final = (
+    "uname -a",
+    "uptime",
+    "free",
+    "df -h",
+    "mount",
+    "ip -details address",
+    "ip route show table all",
+    "ip rule",
+    "ss -tanp",
+    "nft list ruleset",
+    "ps -eo pid,ppid,stat,cls,rtprio,rss,etime,wchan:32,args",
+    "systemctl --no-pager status ctdbpyd smbd winbind nmbd",
+    "journalctl --no-pager -k -n 2000",
+    "dpkg-query -l ctdb* samba* libtdb* nfs-ganesha* tgt",
+    "testparm -s",
+)
+
+
+@click.command("support-bundle", cls=Command)
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(path_type=Path),
+    help="The file to write. By default a new one in the present directory.",
+)
+@click.pass_obj
+def support_bundle(session: Session, output: Path | None) -> None:
+    """Collect status, reasons, events, configuration and logs of this node in one file (tar.gz).
+
+    The file also has answers from the daemons of the other nodes. Passwords and keys are masked if their
+    names say what they are: look through the file before you give it away. If no daemon runs, the file has
+    what can be had without it. Nothing on the node is changed.
+    """
+    name = f"ctdbpy-{socket.gethostname().partition('.')[0]}-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}"
+    path = output or Path(f"{name}.tar.gz")
+    session.progress("everything is collected")
+    try:
+        # Other users cannot read the file, and an existing file is not overwritten.
+        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        with open(fd, "wb") as stream, tarfile.open(fileobj=stream, mode="w:gz") as archive:
+            bundle = _Bundle(archive, name, session.socket)
+            bundle.fill()
+    except FileExistsError:
+        raise ClientError(f"cannot write '{path}': it exists already; name another file with -o") from None
+    except OSError as error:
+        path.unlink(missing_ok=True)
+        raise ClientError(f"cannot write '{path}': {error.strerror}") from error
+    missing = f" without {len(bundle.absent)} answers that could not be had" if bundle.absent else ""
+    session.done(
+        f"{path} written{missing}; look through it before you give it away",
+        file=str(path),
+        absent=bundle.absent,
+    )
+
+
+@dataclass(slots=True)
+class _Bundle:
+    archive: tarfile.TarFile
+    name: str
+    socket: str
+    absent: list[str] = field(default_factory=list)
+
+    def fill(self) -> None:
+        """Add everything. `absent` lists what could not be had."""
+        for question in _OF_FILES:
+            self._answer(f"answers/{question.replace(' ', '-')}.json", question)
+        for question in _QUESTIONS:
+            is_answered = self._answer(f"answers/{question.replace(' ', '-')}.json", question)
+            if question == _QUESTIONS[0] and not is_answered:
+                break
+        for pnn in self._connected():
+            for question in _OF_EACH:
+                name, asked = (
+                    question.partition(" NODE")[0].replace(" ", "-"),
+                    question.replace("NODE", str(pnn)),
+                )
+                # Do not wait again for a node that did not answer.
+                if not self._answer(f"nodes/{pnn}/{name}.json", asked):
+                    break
+        paths = Paths.from_environment(os.environ)
+        for file in sorted({*_configuration(paths), Path("/etc/samba/smb.conf")}):
+            self._file(f"configuration/{str(file).lstrip('/')}", file)
+        self._log(paths)
+        for number, line in enumerate(_SYSTEM):
+            self._output(f"system/{number:02d}-{line.partition(' ')[0]}.txt", shlex.split(line))
+        about = {
+            "ctdbpy": ctdbpy.__version__,
+            "python": sys.version,
+            "host": socket.gethostname(),
+            "made": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
+            "absent": self.absent,
+        }
+        self._add("about.json", json.dumps(about, indent=2) + "\n")
+
+    def _connected(self) -> list[int]:
+        """Nodes that can be asked, as this one's daemon sees them."""
+        data = self._ask("node list")
+        rows = data.get("nodes", []) if isinstance(data, dict) else []
+        return [
+            row["pnn"]
+            for row in rows
+            if not {"DISCONNECTED", "DELETED"} & set(str(row.get("state")).split("|"))
+        ]
+
+    def _ask(self, question: str) -> Any:
+        """Ask ctdbctl. Returns its JSON answer, or None with an entry in `absent` that says why."""
+        words = question.split()
+        _load_command(words)
+        try:
+            # A process for each question: one that hangs or crashes must not cost the whole bundle.
+            out, errors = run_forked(lambda: main(["--socket", self.socket, "--json", *words]), _LIMIT_S)
+        except OSError as error:
+            self.absent.append(f"{question}: {error.strerror or f'no answer in {_LIMIT_S:g} s'}")
+            return None
+        try:
+            data = json.loads(out)
+        except ValueError:
+            data = {"error": errors.decode(errors="replace")}
+        if "error" not in data:
+            return data
+        if _NEVER_RUN in data["error"]:
+            return {"said": data["error"]}
+        self.absent.append(f"{question}: {mask_text(data['error']).strip()}")
+        return None
+
+    def _answer(self, file: str, question: str) -> bool:
+        data = self._ask(question)
+        if data is not None:
+            self._add(file, json.dumps(mask_data(data), indent=2, ensure_ascii=False) + "\n")
+        return data is not None
+
+    def _output(self, file: str, argv: list[str]) -> None:
+        done = self._run(argv, argv[0])
+        if done is not None:
+            text = (done.stdout + done.stderr)[-TAIL_BYTES:].decode(errors="replace")
+            self._add(file, f"# {shlex.join(argv)}\n{mask_text(text)}")
+
+    def _run(self, argv: list[str], what: str) -> subprocess.CompletedProcess[bytes] | None:
+        try:
+            return subprocess.run(
+                argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_LIMIT_S, check=False
+            )
+        except subprocess.TimeoutExpired:
+            self.absent.append(f"{what}: no answer in {_LIMIT_S:g} s")
+        except OSError as error:
+            self.absent.append(f"{what}: {error.strerror}")
+        return None
+
+    def _file(self, name: str, file: Path, limit: int = TAIL_BYTES) -> None:
+        try:
+            with file.open("rb") as stream:
+                size = stream.seek(0, os.SEEK_END)
+                stream.seek(max(0, size - limit))
+                text = stream.read(limit).decode(errors="replace")
+        except FileNotFoundError:
+            return
+        except OSError as error:
+            self.absent.append(f"{file}: {error.strerror}")
+            return
+        self._add(name, mask_text(text))
+
+    def _log(self, paths: Paths) -> None:
+        try:
+            location = load(paths).settings.log_location
+        except ConfigError as error:
+            self.absent.append(f"log: {error}")
+            location = ""
+        kind, _colon, rest = location.partition(":")
+        if kind == "file" and rest not in ("", "-"):
+            self._file("log/log.ctdb", Path(rest))
+            self._file("log/log.ctdb.1", Path(f"{rest}.1"))
+        for each in samba_logs(_SAMBA_LOGS):
+            self._file(f"log/samba/{each.name}", each, _SAMBA_LOG_BYTES)
+        self._output("log/journal.txt", ["journalctl", "--no-pager", "-t", "ctdbpyd", "-n", str(LOG_LINES)])
+
+    def _add(self, name: str, text: str) -> None:
+        data = text.encode(errors="replace")
+        entry = tarfile.TarInfo(f"{self.name}/{name}")
+        entry.size, entry.mode, entry.mtime = len(data), 0o600, int(time.time())
+        self.archive.addfile(entry, io.BytesIO(data))
+
+
+def _load_command(words: list[str]) -> None:
+    """Import the modules of a command, so that all later copies of this process have them."""
+    command: click.Command | None = ctdbctl
+    for word in words:
+        if isinstance(command, click.Group):
+            command = command.get_command(click.Context(command), word)
+
+
+def samba_logs(directory: Path) -> list[Path]:
+    """The logs of smbd and its relatives that were written to last."""
+    found = [each for each in directory.glob("log.*") if each.is_file() and each.suffix not in (".gz", ".xz")]
+    return sorted(found, key=lambda each: -each.stat().st_mtime)[:SAMBA_LOGS]
+
+
+def _configuration(paths: Paths) -> Iterator[Path]:
+    """The files that say how the node is configured."""
+    yield from (paths.cluster, paths.own_node, paths.conf, paths.tunables, paths.public_addresses)
+    yield from (paths.home_nodes, paths.script_options, paths.cluster_options, paths.etc / "nodes")
+    for pattern in ("tunables.d/*.tunables", "events/legacy/*.options", "nfs-checks.d/*.check"):
+        yield from sorted(paths.etc.glob(pattern))

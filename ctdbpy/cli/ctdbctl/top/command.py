@@ -1,0 +1,189 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl top`: a page about the cluster at work, drawn anew every few seconds.
+
+This module asks the daemon and reads the keyboard. `top_page` makes the text.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import sys
+import time
+from collections import deque
+from datetime import datetime
+from typing import Any, Final
+
+import click
+
+from ctdbpy.admin.commands import cluster, counters, reasons, scripts
+from ctdbpy.admin.commands.answers import record_of
+from ctdbpy.cli.ctdbctl.framework import fields
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, Command
+from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
+from ctdbpy.errors import ClientError
+
+_EVENTS_MAX: Final = 6
+_WIDTH: Final = 100
+#: How many snapshots are kept for the bars that show movement.
+_LOOKS_MAX: Final = 31
+
+
+@click.command(cls=Command)
+@click.option(
+    "--interval",
+    type=click.FloatRange(0.2, 3600),
+    default=2.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="How often to look.",
+)
+@click.option("--count", type=click.IntRange(1), help="Print the page this many times, then end.")
+@click.pass_obj
+def top(session: Session, interval: float, count: int | None) -> None:
+    """Watch the cluster at work: addresses, nodes, recoveries, migrations, hot records, scripts.
+
+    q or Ctrl-C ends it. The space bar stops the page, and starts it again. A digit shows only the node with
+    that number, the letter a shows all nodes again. With --count, or without a terminal, pages are printed
+    one below the other.
+    """
+    if count is None and terminal_width() is not None and not session.as_json:
+        _watch(session, interval)
+    else:
+        _print(session, interval, count or 1)
+
+
+def _print(session: Session, interval: float, count: int) -> None:
+    from ctdbpy.cli.ctdbctl.top.screen import page
+
+    # Speeds need two snapshots.
+    looks = deque([snapshot(session)], _LOOKS_MAX)
+    width, is_coloured = terminal_width(), terminal_width() is not None and "NO_COLOR" not in os.environ
+    session.is_compact = True
+    for _ in range(count):
+        _rest(interval)
+        looks.append(snapshot(session))
+        session.show(
+            looks[-1],
+            lambda _answer: page(
+                fields.with_names(list(looks), session.names), width or _WIDTH, colour=is_coloured
+            ),
+        )
+
+
+def _watch(session: Session, interval: float) -> None:
+    from rich.console import Console
+    from rich.live import Live
+    from rich.text import Text
+
+    from ctdbpy.cli.ctdbctl.top.screen import KEYS, page
+
+    looks: deque[Answer] = deque(maxlen=_LOOKS_MAX)
+    only: int | None = None
+    is_stopped = False
+    with _Keys() as keys, Live(console=Console(), screen=True, auto_refresh=False) as live:
+        due_s = 0.0
+        while True:
+            if time.monotonic() >= due_s and not is_stopped:
+                looks.append(snapshot(session))
+                due_s = time.monotonic() + interval
+            width, height = live.console.size
+            text = page(fields.with_names(list(looks), session.names), width, colour=True, only=only)
+            lines = text.splitlines()[: max(1, height - 1)]
+            state = "stopped  " if is_stopped else ""
+            lines += [""] * (height - 1 - len(lines)) + [f"{state}{KEYS}"[:width]]
+            live.update(Text.from_ansi("\n".join(lines)), refresh=True)
+            match keys.wait(interval if is_stopped else due_s - time.monotonic()):
+                case "q" | "Q" | "\x03":
+                    return
+                case " ":
+                    is_stopped = not is_stopped
+                case "a":
+                    only = None
+                case key if key.isdecimal():
+                    only = int(key)
+                case _:
+                    pass
+
+
+def _rest(seconds: float) -> None:
+    select.select([], [], [], seconds)
+
+
+class _Keys:
+    """The keyboard, key by key, while the page is shown."""
+
+    def __enter__(self) -> _Keys:
+        self._saved: list[Any] | None = None
+        if sys.stdin.isatty():
+            import termios
+            import tty
+
+            self._saved = termios.tcgetattr(sys.stdin)
+            tty.setcbreak(sys.stdin)
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        if self._saved is not None:
+            import termios
+
+            termios.tcsetattr(sys.stdin, termios.TCSADRAIN, self._saved)
+
+    def wait(self, seconds: float) -> str:
+        """The next key; "" if none is pressed in that time. If the terminal is gone, `q`, to end the page."""
+        seconds = max(0.0, seconds)
+        if self._saved is None:
+            _rest(seconds)
+            return ""
+        if not select.select([sys.stdin], [], [], seconds)[0]:
+            return ""
+        return os.read(sys.stdin.fileno(), 1).decode(errors="replace") or "q"
+
+
+# -- asking -----------------------------------------------------------------------------------------
+
+
+def snapshot(session: Session) -> Answer:
+    """All facts for one page. A node that does not answer in time has no counters."""
+    status = record_of(session.run(cluster.status, settle_s=0.0))
+    busy = record_of(session.run(counters.activity))
+    by_node = {row["node"]: row for row in busy["nodes"]}
+    for row in status["nodes"]:
+        row["counters"] = by_node.get(row["pnn"])
+    return {
+        **status,
+        "monotonic_s": busy["monotonic_s"],
+        "wall_s": time.time(),
+        "hot_records": busy["hot_records"],
+        "scripts": _scripts(session),
+        "events": _events(session),
+    }
+
+
+def _scripts(session: Session) -> list[Answer]:
+    try:
+        found = session.run(scripts.status).scripts
+    except ClientError:
+        return []
+    return [record_of(each) for each in found]
+
+
+def _events(session: Session) -> list[Answer]:
+    try:
+        found = session.run(reasons.events, last=_EVENTS_MAX).events
+    except ClientError:  # upstream's daemon keeps none
+        return []
+    return [
+        {
+            "wall_s": _wall_s(each.at),
+            "pnn": each.node,
+            "kind": each.kind,
+            "state": each.state,
+            "text": each.text,
+        }
+        for each in found
+    ]
+
+
+def _wall_s(at: str) -> float:
+    return float(at[1:]) if at.startswith("@") else datetime.fromisoformat(at).timestamp()

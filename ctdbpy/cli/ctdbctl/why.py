@@ -1,0 +1,216 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl why` and `ctdbctl events`: the reasons behind nodes, addresses, recoveries and slow records."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+from ipaddress import ip_address
+from typing import Any, Final
+
+import click
+
+from ctdbpy.admin.commands import databases, reasons
+from ctdbpy.admin.commands.answers import record_of
+from ctdbpy.admin.commands.reasons import Event
+from ctdbpy.cli.ctdbctl.db.records import data_of, escaped
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, Command
+from ctdbpy.cli.ctdbctl.framework.completers import complete_why
+from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.verdicts import findings_text
+from ctdbpy.cli.ctdbctl.log import newest
+from ctdbpy.errors import ClientError
+
+LOG_LINES_SHOWN: Final = 5
+
+_Answer = dict[str, Any]
+
+#: First words of the other questions that `why` answers.
+_MORE: Final = ("recovery", "record")
+
+
+def _about(
+    context: click.Context, param: click.Parameter, words: tuple[str, ...]
+) -> int | str | tuple[str, ...] | None:
+    """Parse the arguments: the number of a node, an address, or the words of another question."""
+    if not words or words[0] in _MORE:
+        return words or None
+    if len(words) > 1:
+        raise click.BadParameter(
+            f"{' '.join(words)!r} is neither one node nor one address; there are also 'recovery' and "
+            "'record DATABASE KEY'"
+        )
+    try:
+        return str(ip_address(words[0]))
+    except ValueError:
+        return NODE.convert(words[0], param, context)
+
+
+@click.command(cls=Command)
+@click.argument(
+    "about",
+    nargs=-1,
+    callback=_about,
+    metavar="[NODE | ADDRESS | recovery | record DATABASE KEY]",
+    shell_complete=complete_why,
+)
+@click.pass_obj
+def why(session: Session, about: int | str | tuple[str, ...] | None) -> None:
+    """Explain why NODE (or every node) is in its present state, or why ADDRESS is where it is.
+
+    With NODE, also show its last events and, for this node, the last lines of its log. `why recovery`
+    explains why recoveries have run, and `why record` what the users of a record wait for.
+    """
+    match about:
+        case ("recovery",):
+            session.show(session.run(reasons.why_recovery), _recoveries_text)
+        case ("record", database, key):
+            found = session.run(databases.why, database=database, key=data_of(key))
+            session.show({**record_of(found), "key": escaped(found.key)}, _record_text)
+        case tuple():
+            raise ClientError(
+                f"cannot explain '{' '.join(about)}': give a node's number, an address, "
+                "'recovery', or 'record DATABASE KEY'"
+            )
+        case str():
+            session.show(session.run(reasons.why_address, address=about), _address_text)
+        case int() | None:
+            _explain_nodes(session, about)
+
+
+def _explain_nodes(session: Session, node: int | None) -> None:
+    found = session.run(reasons.why, node=node)
+    answer = record_of(found)
+    if node is None:
+        del answer["events"]
+    else:
+        # The logs of other nodes are on their hosts.
+        is_here = not session.api and found.nodes[0].this_node
+        answer["log"] = newest(LOG_LINES_SHOWN) if is_here else []
+    session.show(answer, _why_text)
+
+
+@click.command(cls=Command)
+@click.argument("node", type=NODE, required=False)
+@click.option("--last", type=click.IntRange(1), metavar="NUMBER", help="Show only the newest NUMBER events.")
+@click.option("-n", "--number", type=click.IntRange(1), hidden=True)
+@click.option("-w", "--watch", is_flag=True, help="Keep running, and show new events.")
+@click.pass_obj
+def events(session: Session, node: int | None, last: int | None, number: int | None, watch: bool) -> None:
+    """Show the events of NODE (or of all nodes) that this node's daemon knows, the newest last."""
+    found = session.run(reasons.events, node=node).events
+    shown = found[-(last or number or len(found)) :]
+    session.show(reasons.EventList(shown), _events_text)
+    if not watch:
+        return
+    from ctdbpy.cli.ctdbctl.framework.watch import follow
+
+    def look() -> tuple[Event, ...]:
+        return session.run(reasons.events, node=node).events
+
+    def tell(new: Iterable[Event]) -> None:
+        session.show(reasons.EventList(tuple(new)), _events_text)
+
+    follow(session, look, tell, found)
+
+
+COMMANDS: Final[tuple[click.Command, ...]] = (why, events)
+
+
+# -- as text --------------------------------------------------------------------------------------
+
+
+def _why_text(answer: _Answer) -> str:
+    lines = findings_text(answer["verdict"]["findings"]).splitlines()
+    for node in answer["nodes"]:
+        own = " (this node)" if node["this_node"] else ""
+        link = f", {node['link']} link" if node["link"] else ""
+        site = f" at {node['site']}" if node["site"] else ""
+        lines.append(f"node {node['pnn']} {node['address']}{site}{own}: {node['state']}{link}")
+        lines += [
+            f"    {reason['what']} since {local(reason['since'])}: {reason['reason']}"
+            for reason in node["reasons"]
+        ]
+        if node["taken_back_s"] is not None:
+            now = f"'ctdbctl node unban {node['pnn']}' does so now"
+            lines.append(f"    it is taken back in {node['taken_back_s']} s; {now}")
+        if not node["reasons"] and node["state"] != "OK":
+            lines.append("    no reason is known")
+    if answer.get("events"):
+        lines += [
+            "last events:",
+            *(f"    {line}" for line in _event_lines(answer["events"], with_node=False)),
+        ]
+    if answer.get("log"):
+        lines += ["last lines of its log:", *(f"    {line}" for line in answer["log"])]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _address_text(answer: _Answer) -> str:
+    """The answer as text."""
+    where = "nowhere"
+    if answer["pnn"] is not None:
+        here = " (this node)" if answer["this_node"] else ""
+        interface = f", interface {answer['interface']}" if answer["interface"] else ""
+        where = f"on node {answer['pnn']} {answer['node_address']}{here}{interface}"
+    lines = [f"{answer['address']}: {where}"]
+    decision = answer["decision"]
+    if decision is None:
+        lines.append("    no reason is known")
+    else:
+        to = "nowhere" if decision["pnn"] is None else f"on node {decision['pnn']}"
+        goes = "" if decision["pnn"] == answer["pnn"] else f"should be {to} "
+        since = f"{goes}since {local(decision['time'])}"
+        lines.append(f"    {since}: {decision['reason']} [node {decision['told_by']} says]")
+    if answer["hindrances"]:
+        lines += [f"    because: {answer['hindrances']}", f"    repair: {answer['repair']}"]
+    lines += [
+        f"    node {each['pnn']} serves no addresses: {each['state']}" for each in answer["unfit_nodes"]
+    ]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _recoveries_text(answer: _Answer) -> str:
+    lines = [
+        f"{local(each['time'])} recovery led by node {each['led_by']}: {each['reason']}"
+        for each in answer["recoveries"]
+    ]
+    lines = lines or ["no recovery is known to the nodes that answer"]
+    lines += [
+        f"{local(each['time'])} fencing of node {each['node']}: {each['text']} [node {each['told_by']} says]"
+        for each in answer["fences"]
+    ]
+    if answer["recovering"]:
+        lines.append("a recovery runs now, or waits for a leader: see 'ctdbctl why'")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _record_text(answer: _Answer) -> str:
+    lines = [f"record {answer['key']} of {answer['database']}"]
+    if answer["dmaster"] is not None:
+        flags = f", {' '.join(answer['flags'])}" if answer["flags"] else ""
+        lines.append(f"    here: node {answer['dmaster']} has it, rsn {answer['rsn']}{flags}")
+    if answer["lmaster"] is not None:
+        lines.append(f"    its lmaster: node {answer['lmaster']}")
+    lines.append(f"    longest wait for a lock of this database: {answer['lock_wait_max_s']:.3f} s")
+    lines += [f"    {each}" for each in answer["because"]]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _events_text(answer: _Answer) -> str:
+    return "".join(f"{line}\n" for line in _event_lines(answer["events"], with_node=True))
+
+
+def _event_lines(found: Iterable[_Answer], *, with_node: bool) -> Iterable[str]:
+    for event in found:
+        node = f"node {event['pnn']} " if with_node else ""
+        teller = "" if event["told_by"] == event["pnn"] else f" [node {event['told_by']} says]"
+        state = f"{event['state']}: " if event["kind"] == "flags" else ""
+        yield f"{local(event['time'])} {node}{event['kind']}: {state}{event['text']}{teller}"
+
+
+def local(moment: str) -> str:
+    """A time in this host's time zone."""
+    if moment.startswith("@"):
+        return moment
+    return datetime.fromisoformat(moment).astimezone().strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]

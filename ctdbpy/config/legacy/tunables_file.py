@@ -1,0 +1,115 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Reads ctdb.tunables and tunables.d: values for tunables from the start.
+
+As in upstream's daemon, a wrong line is reported and ignored; all others are used.
+Source: ctdb-tunables(7).
+"""
+
+from __future__ import annotations
+
+import difflib
+import locale
+import re
+from pathlib import Path
+
+from ctdbpy.config.parsing.files import check_link, read_text
+from ctdbpy.config.parsing.inifile import Malformed, Option, Section, parse_items
+from ctdbpy.config.parsing.quantities import whole_number
+from ctdbpy.config.parsing.values import Invalid, c_integer, octal_note
+from ctdbpy.config.schema.old_names import ALGORITHMS, FORGOTTEN_TUNABLES, advice
+from ctdbpy.config.schema.old_names import TUNABLES as TUNABLES_OF_OLD
+from ctdbpy.errors import ConfigError
+from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES, Tunables
+
+OBSOLETE = "this tunable is obsolete and does nothing; remove the line"
+
+_NUMBER = re.compile(r"\+?(0[xX][0-9a-fA-F]+|0[0-7]*|[1-9][0-9]*)")
+_SPECS = {spec.name.lower(): spec for spec in (*TUNABLES, *OWN_TUNABLES)}
+
+
+def load_tunables(file: Path, directory: Path) -> tuple[Tunables, tuple[str, ...]]:
+    """Read `file`, then each *.tunables in `directory`, in collation order. Later lines win.
+
+    Both may be missing. Returns the tunables, and one text for each wrong line. Never raises ConfigError.
+    """
+    tunables = Tunables()
+    errors: list[str] = []
+    for path in (file, *_files_of(directory, errors)):
+        try:
+            text = read_text(path)
+        except ConfigError as error:
+            errors += (f"{line}; until then the file is ignored" for line in str(error).split("\n"))
+            continue
+        if text is not None:
+            tunables = _apply(tunables, text, str(path), errors)
+    return tunables, tuple(errors)
+
+
+def _files_of(directory: Path, errors: list[str]) -> list[Path]:
+    try:
+        check_link(directory)
+        found = [path for path in directory.iterdir() if path.name.endswith(".tunables")]
+    except FileNotFoundError:
+        return []
+    except ConfigError as error:
+        errors.append(f"{error}; until then it is ignored")
+        return []
+    except OSError as error:
+        errors.append(f"cannot read '{directory}': {error.strerror}")
+        return []
+    return sorted(found, key=lambda path: locale.strxfrm(path.name))
+
+
+def _apply(tunables: Tunables, text: str, source: str, errors: list[str]) -> Tunables:
+    for item in parse_items(text):
+        match item:
+            case Malformed(line, bad, reason):
+                errors.append(f"{source}:{line}: '{bad}' is ignored: {reason}")
+            case Section(line, name):
+                errors.append(
+                    f"{source}:{line}: '[{name}]' is ignored: this file has no sections; remove the line"
+                )
+            case Option(line, name, value):
+                found = read_tunable(name, value)
+                if isinstance(found, str):
+                    errors.append(f"{source}:{line}: '{name}' is ignored: {found}")
+                else:
+                    tunables = tunables.replaced(*found)
+                    if value and (note := octal_note(value.strip())):
+                        errors.append(f"{source}:{line}: '{name}' {note}")
+    return tunables
+
+
+def plain_number(name: str, text: str) -> str:
+    """Convert a value from cluster.yaml, such as '5 min', to the form of ctdb.tunables. Raises Invalid."""
+    spec = _SPECS.get(name.lower())
+    return str(whole_number(text, spec.unit)) if spec is not None and not spec.obsolete else text
+
+
+def read_tunable(name: str, value: str | None) -> tuple[str, int] | str:
+    """Parse a line. Returns the tunable's exact name and number, or a text: the mistake and its remedy."""
+    spec = _SPECS.get(name.lower())
+    if name.lower() in FORGOTTEN_TUNABLES:
+        return OBSOLETE
+    if spec is None and name.startswith("CTDB_"):
+        return advice(name)
+    if spec is None:
+        near = difflib.get_close_matches(name.lower(), sorted(_SPECS), n=1)
+        return "there is no such tunable" + (f"; did you mean '{_SPECS[near[0]].name}'?" if near else "")
+    if algorithm := ALGORITHMS.get((name.lower(), value or "")):
+        return f"it is 'IPAllocAlgorithm={algorithm}' today"
+    if spec.obsolete:
+        today = TUNABLES_OF_OLD.get(name.lower())
+        return advice(name) if today is not None and value == today.only else OBSOLETE
+    if not value:
+        return "it has no value; write NAME=NUMBER"
+    found = _NUMBER.fullmatch(value)
+    if found is None:
+        if _NUMBER.match(value.strip("\"'")) and "#" in value:
+            return f"'{value}' has a comment, which needs a line of its own"
+        return f"'{value}' is not a whole number from 0 (0x for hexadecimal, a leading 0 for octal)"
+    try:
+        number = c_integer(found.group())
+    except Invalid as error:
+        return str(error)
+    return spec.why_not(number) or (spec.name, number)

@@ -1,0 +1,100 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Reads all of upstream's files. A mistake in one line hides nothing that is wrong with another."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from ctdbpy.config.legacy.home_nodes import load_home_nodes
+from ctdbpy.config.legacy.old_variables import unread_warnings
+from ctdbpy.config.legacy.tunables_file import load_tunables
+from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.nodes import NodeAddress, address_not_listed, nodes_of_lines, nodes_text, remarks
+from ctdbpy.config.schema.public_addresses import PublicAddress, ignored_words, labels, valid_public_addresses
+from ctdbpy.config.schema.settings import Settings, place_of, valid_settings
+from ctdbpy.errors import ConfigError
+
+
+class UpstreamFiles:
+    """What the valid lines say. A daemon must not use it if there are `mistakes`."""
+
+    def __init__(self, paths: Paths) -> None:
+        self.mistakes: list[str] = []
+        self.warnings: list[str] = []
+        self.settings = Settings()
+        self.nodes: tuple[NodeAddress, ...] = ()
+        self.public_addresses: tuple[PublicAddress, ...] = ()
+        self.homes: dict[str, int] = {}
+        self._read_settings(paths)
+        self.paths = paths.with_settings(self.settings)
+        with self._noting():
+            self.warnings += unread_warnings(self.paths)
+        self._read_nodes()
+        self._read_public_addresses()
+        self.tunables, self.tunable_warnings = load_tunables(paths.tunables, paths.tunables_directory)
+        self.warnings += self.tunable_warnings
+        self._read_homes()
+
+    def _read_settings(self, paths: Paths) -> None:
+        with self._noting():
+            self.settings, warnings, mistakes = valid_settings(paths.conf)
+            self.warnings += warnings
+            self._note(mistakes)
+
+    def _read_nodes(self) -> None:
+        paths, own = self.paths, self.settings.node_address
+        # A wrong line of ctdb.conf may name another nodes file. So a missing one is not reported.
+        if self.mistakes and not os.path.exists(paths.nodes):
+            return
+        set_by = f"{place_of(paths.conf, 'cluster', 'nodes list')}: " if self.settings.nodes_list else ""
+        with self._noting(set_by):
+            self.nodes, mistakes = nodes_of_lines(nodes_text(paths.nodes), paths.nodes)
+            self.warnings += remarks(self.nodes, paths.nodes)
+            if mistakes:
+                self._note(set_by + mistakes)
+            elif own is not None and all(own != node.address for node in self.nodes):
+                where = place_of(paths.conf, "cluster", "node address")
+                self._note(f"{where}: {address_not_listed(own, self.nodes)}")
+
+    def _read_public_addresses(self) -> None:
+        path = self.paths.public_addresses
+        with self._noting():
+            self.public_addresses, mistakes = valid_public_addresses(read_text(path) or "", str(path))
+            self._note(mistakes)
+        self.mistakes += private_problems(self.nodes, self.public_addresses, path)
+        self.warnings += ignored_words(self.public_addresses, str(path))
+        self.warnings += labels(self.public_addresses, str(path))
+
+    def _read_homes(self) -> None:
+        try:
+            self.homes = load_home_nodes(self.paths.home_nodes)
+        except ConfigError as error:
+            self.warnings += (f"{line}; the whole file is ignored" for line in str(error).split("\n"))
+
+    def _note(self, mistakes: str) -> None:
+        self.mistakes += [line for line in mistakes.split("\n") if line and line not in self.mistakes]
+
+    @contextmanager
+    def _noting(self, prefix: str = "") -> Iterator[None]:
+        """Note that a file cannot be read at all, and go on with the next one."""
+        try:
+            yield
+        except ConfigError as error:
+            self._note(f"{prefix}{error}")
+
+
+def private_problems(
+    nodes: tuple[NodeAddress, ...], public: tuple[PublicAddress, ...], source: Path
+) -> list[str]:
+    """Errors for public addresses that are also private ones. If one moved, a node would lose its links."""
+    private = {node.address: node.pnn for node in nodes if not node.deleted}
+    return [
+        f"{source}:{one.line}: cannot use public address '{one.address}': it is the private address of node "
+        f"{private[one.address]}; take it out of the public_addresses file"
+        for one in public
+        if one.address in private
+    ]

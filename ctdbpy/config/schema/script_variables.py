@@ -1,0 +1,217 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The options of event scripts and their valid values.
+
+Scripts check their options only when an event runs. With this table, mistakes are found earlier. A test
+checks that the table has the options that the scripts and services read.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Callable
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from typing import Final, NamedTuple
+
+from ctdbpy.config.parsing.quantities import truth
+from ctdbpy.config.parsing.values import Invalid
+from ctdbpy.config.schema.old_names import advice
+
+PORT_MAX: Final = 65535
+PERCENT_MAX: Final = 100
+#: Highest limit for the load, in percent. 100 is one process that always runs, for each processor.
+LOAD_MAX: Final = 10_000
+
+
+class Rule(NamedTuple):
+    """A description of the valid values, and a function that raises ValueError or Invalid for others."""
+
+    words: str
+    read: Callable[[str], object]
+
+
+def number(least: int = 0, most: int | None = None) -> Rule:
+    """A whole number from `least` to `most`."""
+
+    def read(text: str) -> None:
+        if int(text) < least or (most is not None and int(text) > most):
+            raise ValueError
+
+    return Rule(f"a whole number from {least}" + ("" if most is None else f" to {most}"), read)
+
+
+def read_limits(text: str, most: int) -> tuple[int | None, int | None]:
+    """Parse WARN[:UNHEALTHY]: the limits for a warning and for an unhealthy node. None means no limit.
+
+    Raises ValueError.
+    """
+    warn, _, unhealthy = text.partition(":")
+    return _limit(warn, most), _limit(unhealthy, most)
+
+
+def read_directory_limits(word: str) -> tuple[str, int | None, int | None]:
+    """Parse DIRECTORY:WARN[:UNHEALTHY]. Raises ValueError."""
+    directory, colon, limits = word.partition(":")
+    if not directory.startswith("/") or not colon:
+        raise ValueError
+    return directory, *read_limits(limits, PERCENT_MAX)
+
+
+def _limit(text: str, most: int) -> int | None:
+    if text and not 0 <= int(text) <= most:
+        raise ValueError
+    return int(text) if text else None
+
+
+def _choice(*words: str) -> Rule:
+    def read(text: str) -> None:
+        if text not in words:
+            raise ValueError
+
+    return Rule(" or ".join(f"'{word}'" for word in words), read)
+
+
+def _each(read: Callable[[str], object]) -> Callable[[str], object]:
+    return lambda text: [read(word) for word in text.split()]
+
+
+def _interface_of(text: str) -> IPv4Interface:
+    if "/" not in text:
+        raise ValueError
+    return IPv4Interface(text)
+
+
+def _route(text: str) -> None:
+    destination, at, gateway = text.partition("@")
+    IPv4Network(destination)
+    if at:
+        IPv4Address(gateway)
+
+
+def _thresholds(text: str) -> None:
+    if re.fullmatch(r"[0-9]*(:[0-9]*)?", text) is None:
+        raise ValueError
+
+
+def _absolute(text: str) -> None:
+    if not text.startswith("/"):
+        raise ValueError
+
+
+_FLAG: Final = Rule("'yes' or 'no'", truth)
+_TEXT: Final = Rule("", str)
+_PORT: Final = number(1, PORT_MAX)
+_TABLE: Final = number(1, 0xFFFFFFFF)
+
+VARIABLES: Final = {
+    "CTDB_CLAMD_SOCKET": _TEXT,
+    "CTDB_GANESHA_CONF": _TEXT,
+    "CTDB_GANESHA_LOG": _TEXT,
+    "CTDB_ISCSI_TARGETS": _TEXT,
+    "CTDB_ISCSI_TIMEOUT": number(1, 20),
+    "CTDB_LVS_NODES": _TEXT,
+    "CTDB_LVS_PUBLIC_IFACE": _TEXT,
+    "CTDB_LVS_PUBLIC_IP": Rule("an IPv4 address", IPv4Address),
+    "CTDB_MAX_CORRUPT_DB_BACKUPS": number(),
+    "CTDB_MONITOR_FILESYSTEM_USAGE": Rule(
+        "DIRECTORY:WARN[:UNHEALTHY] in percent, several with blanks between", _each(read_directory_limits)
+    ),
+    "CTDB_MONITOR_HOSTS": _TEXT,
+    "CTDB_MONITOR_LOAD": Rule(
+        f"WARN[:UNHEALTHY] in percent, each up to {LOAD_MAX}", lambda text: read_limits(text, LOAD_MAX)
+    ),
+    "CTDB_MONITOR_MEMORY_USAGE": Rule(
+        "WARN[:UNHEALTHY] in percent", lambda text: read_limits(text, PERCENT_MAX)
+    ),
+    "CTDB_MONITOR_MPDEVICES": _TEXT,
+    "CTDB_NATGW_DEFAULT_GATEWAY": Rule("an IPv4 address", IPv4Address),
+    "CTDB_NATGW_NODES": _TEXT,
+    "CTDB_NATGW_PRIVATE_NETWORK": Rule(
+        "a network as 192.168.1.0/24", lambda text: IPv4Network(text, strict=False)
+    ),
+    "CTDB_NATGW_PUBLIC_IFACE": _TEXT,
+    "CTDB_NATGW_PUBLIC_IP": Rule("an address with its mask, as 10.0.0.227/24", _interface_of),
+    "CTDB_NATGW_STATIC_ROUTES": Rule("NETWORK/MASK[@GATEWAY], several with blanks between", _each(_route)),
+    "CTDB_NFS_CALLOUT": _TEXT,
+    "CTDB_NFS_CHECKS_DIR": _TEXT,
+    "CTDB_NFS_LOCK_PORT": _PORT,
+    "CTDB_NFS_MOUNT_PORT": _PORT,
+    "CTDB_NFS_RELEASE_TIMEOUT": number(0, 480),
+    "CTDB_NFS_SERVER": _choice("kernel", "ganesha"),
+    "CTDB_NFS_SERVER_NAMES": _TEXT,
+    "CTDB_NFS_SKIP_SHARE_CHECK": _FLAG,
+    "CTDB_NFS_STATD_DIR": _TEXT,
+    "CTDB_NFS_STATUS_PORT": _PORT,
+    "CTDB_NFS_THREADS": number(1, 10000),
+    "CTDB_PARTIALLY_ONLINE_INTERFACES": _FLAG,
+    "CTDB_PERSISTENT_DB_BACKUP_DIR": Rule("an absolute path", _absolute),
+    "CTDB_PERSISTENT_DB_BACKUP_LIMIT": number(1),
+    "CTDB_PERSISTENT_DB_BACKUP_MODE": Rule("an octal mode, as 0700", lambda text: int(text, 8)),
+    "CTDB_PER_IP_ROUTING_CONF": _TEXT,
+    "CTDB_PER_IP_ROUTING_RULE_PREF": number(1, 32765),
+    "CTDB_PER_IP_ROUTING_TABLE_ID_HIGH": _TABLE,
+    "CTDB_PER_IP_ROUTING_TABLE_ID_LOW": _TABLE,
+    "CTDB_RPCINFO_LOCALHOST": _TEXT,
+    "CTDB_RPCINFO_LOCALHOST6": _TEXT,
+    "CTDB_SAMBA_CHECK_PORTS": Rule("TCP ports, divided by blanks", _each(_PORT.read)),
+    "CTDB_SAMBA_CHECK_SESSION": _FLAG,
+    "CTDB_SAMBA_CHECK_TIMEOUT": number(1),
+    "CTDB_SAMBA_INTERFACES_EXTRA": _TEXT,
+    "CTDB_SAMBA_INTERFACES_FILE": _TEXT,
+    "CTDB_SAMBA_SKIP_SHARE_CHECK": _FLAG,
+    "CTDB_SERVICE_CLAMD": _TEXT,
+    "CTDB_SERVICE_HTTPD": _TEXT,
+    "CTDB_SERVICE_MANAGER": _choice("systemd", "commands"),
+    "CTDB_SERVICE_NMB": _TEXT,
+    "CTDB_SERVICE_RESTARTS": number(),
+    "CTDB_SERVICE_SAMBA_DCERPCD": _TEXT,
+    "CTDB_SERVICE_SMB": _TEXT,
+    "CTDB_SERVICE_VSFTPD": _TEXT,
+    "CTDB_SERVICE_WINBIND": _TEXT,
+    "CTDB_START_ISCSI_SCRIPTS": _TEXT,
+    "CTDB_SYS_ETCDIR": _TEXT,
+    "CTDB_VARDIR": _TEXT,
+    "CTDB_VSFTPD_MONITOR_THRESHOLDS": Rule("WARN:UNHEALTHY, two numbers", _thresholds),
+}
+#: Options of upstream's scripts and callouts that are not needed here.
+WITHOUT_EFFECT: Final = frozenset(
+    {
+        "CTDB_DEBUG_HUNG_SCRIPT_LOGFILE",
+        "CTDB_DEBUG_HUNG_SCRIPT_STACKPAT",
+        "CTDB_GANESHA_REC_SUBDIR",
+        "CTDB_INIT_STYLE",
+        "CTDB_KILLTCP_DEBUGLEVEL",
+        "CTDB_KILLTCP_USE_SS_KILL",
+        "CTDB_NFS_CALLOUT_STATE_DIR",
+        "CTDB_NFS_DISTRO_STYLE",
+        "CTDB_NFS_EXPORTS_FILE",
+        "CTDB_NFS_SERVICE",
+        "CTDB_NFS_SHARED_STATE_DIR",
+        "CTDB_NFS_STATE_FS_TYPE",
+        "CTDB_NFS_STATE_MNT",
+        "CTDB_STATD_CALLOUT_SHARED_STORAGE",
+    }
+)
+
+
+def why_not_value(name: str, value: str) -> str:
+    """What the option's value must be, "" if `value` is valid or the option is unknown."""
+    rule = VARIABLES.get(name)
+    if rule is None or not value:
+        return ""
+    try:
+        rule.read(value)
+    except (ValueError, Invalid):
+        return f"it must be {rule.words}"
+    return ""
+
+
+def why_unknown(name: str) -> str:
+    """Why the option has no effect, "" if a script reads it or its name does not begin with CTDB_."""
+    if not name.startswith("CTDB_") or name in VARIABLES or name in WITHOUT_EFFECT:
+        return ""
+    near = difflib.get_close_matches(name, VARIABLES, n=1, cutoff=0.85)
+    if near:
+        return f"no event script knows it; did you mean '{near[0]}'?"
+    old = advice(name)
+    return old if "script.options" not in old else "no event script knows it"

@@ -1,0 +1,175 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The settings with which the daemon starts, and how to read them from ctdb.conf."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.parsing.inifile import Malformed, Option, Section, parse_items
+from ctdbpy.config.parsing.loglevels import LOG_LEVELS
+from ctdbpy.config.parsing.values import Context, Invalid, Quorum, Value
+from ctdbpy.config.schema.old_names import advice
+from ctdbpy.config.schema.table import SETTINGS, SettingSpec
+from ctdbpy.errors import ConfigError
+from ctdbpy.values import immutable
+from ctdbpy.wire.link_security import LinkSecurity
+
+
+@immutable
+class Settings:
+    """All settings of ctdb.conf. For a directory that is None, `Paths` has the default."""
+
+    log_location: str = "file:/var/log/ctdb/log.ctdb"
+    log_level: int = LOG_LEVELS["NOTICE"]
+    log_format: str = "text"
+    cluster_lock: str | None = None
+    recovery_lock: str | None = None
+    lock_timeout_s: int = 120
+    leader_capability: bool = True
+    leader_timeout_s: int = 5
+    node_address: str | None = None
+    transport: str = "tcp"
+    nodes_list: str | None = None
+    quorum: Quorum = Quorum.AUTO
+    fence_command: str | None = None
+    fence_timeout_s: int = 20
+    storage_driver: str | None = None
+    watchdog: str | None = None
+    watchdog_timeout_s: int = 10
+    disk_heartbeat: str | None = None
+    disk_threshold: int = 31
+    port: int | None = None
+    privileged_ports_only: bool = False
+    link_security: LinkSecurity = LinkSecurity.ALLOW
+    volatile_directory: Path | None = None
+    persistent_directory: Path | None = None
+    state_directory: Path | None = None
+    lock_debug_script: Path | None = None
+    tdb_mutexes: bool = True
+    event_debug_script: Path | None = None
+    failover_disabled: bool = False
+    puts_addresses: bool = True
+    scripts_first: bool | None = None
+    shutdown_failover_timeout_s: int = 10
+    shutdown_extra_timeout_s: int = 0
+    realtime_scheduling: bool = True
+    lmaster_capability: bool = True
+    start_as_stopped: bool = False
+    start_as_disabled: bool = False
+    script_log_level: int = LOG_LEVELS["ERROR"]
+
+    @property
+    def lock(self) -> str | None:
+        """The cluster lock: a file, or `!` and a command. Uses the old setting if the new one is not set."""
+        return (self.cluster_lock if self.cluster_lock is not None else self.recovery_lock) or None
+
+    def quorum_for(self, nodes: int, remote: int = 0) -> Quorum:
+        """The quorum for this number of nodes. AUTO: majority from three nodes up, else the lock if set.
+
+        remote: How many of them are at remote sites. They do not count, and never go without a quorum.
+        """
+        if self.quorum is not Quorum.AUTO:
+            return self.quorum
+        if nodes - remote >= 3 or (remote and self.lock is None):
+            return Quorum.MAJORITY
+        return Quorum.LOCK if self.lock is not None else Quorum.NONE
+
+
+_SECTIONS = {spec.section for spec in SETTINGS}
+#: A '#' after a value. It belongs to the value, as in upstream's daemon.
+_COMMENT = re.compile(r"\s#")
+_BY_NAME = {(spec.section, spec.option): spec for spec in SETTINGS}
+
+
+def load_ctdb_conf(path: Path) -> tuple[Settings, tuple[str, ...]]:
+    """Read ctdb.conf. A missing file gives the defaults. Returns the settings, and warnings for the log.
+
+    As in upstream's daemon, unknown sections and options only cause warnings. Scripts have to be in the
+    file's own directory. Raises ConfigError that lists all wrong lines.
+    """
+    settings, warnings, mistakes = valid_settings(path)
+    if mistakes:
+        raise ConfigError(mistakes)
+    return settings, warnings
+
+
+def valid_settings(path: Path) -> tuple[Settings, tuple[str, ...], str]:
+    """The settings of the valid lines, the warnings, and an error text for the wrong lines or "".
+
+    Raises ConfigError if the file cannot be read.
+    """
+    text = read_text(path)
+    if text is None:
+        return Settings(), (f"'{path}' does not exist; every setting has its default",), ""
+    problems: list[str] = []
+    warnings: list[str] = []
+    values: dict[str, Value] = {}
+    for line, spec, raw in _known_options(text, str(path), problems, warnings):
+        where = f"{path}:{line}: [{spec.section}] {spec.option}"
+        if raw == "":
+            problems.append(f"{where}: the value is empty; give one or leave the line out")
+            continue
+        if _COMMENT.search(raw):
+            warnings.append(f"{where}: '#' does not begin a comment after a value, so the value is '{raw}'")
+        context = Context(path.parent, lambda note, where=where: warnings.append(f"{where}: {note}"))  # type: ignore[misc]
+        try:
+            values[spec.field] = spec.read(raw, context)
+        except Invalid as error:
+            problems.append(f"{where}: '{raw}' is not valid: {error}")
+    settings = replace(Settings(), **values)  # type: ignore[arg-type]
+    if settings.quorum is Quorum.LOCK and settings.lock is None:
+        where = place_of(path, "cluster", "quorum")
+        problems.append(f"{where}: 'lock' needs a lock; set 'cluster lock' too")
+    return settings, tuple(warnings), "cannot load the settings: " + "\n".join(problems) if problems else ""
+
+
+def place_of(path: Path, section: str, option: str) -> str:
+    """File, line, section and option for messages. If several lines set the option, the last one is valid."""
+    text = read_text(path) or ""
+    places = [
+        f"{path}:{line}: [{section}] {option}"
+        for line, spec, _raw in _known_options(text, str(path), [], [])
+        if (spec.section, spec.option) == (section, option)
+    ]
+    return places[-1] if places else f"{path}: [{section}] {option}"
+
+
+def _known_options(
+    text: str, path: str, problems: list[str], warnings: list[str]
+) -> Iterator[tuple[int, SettingSpec, str]]:
+    """Yield (line, row, value) of each known option. Sections may be in any case, options may not."""
+    section: str | None = None
+    for item in parse_items(text):
+        match item:
+            case Malformed(line, bad, reason):
+                problems.append(f"{path}:{line}: '{bad}': {reason}")
+            case Section(line, name):
+                section = name.lower() if name.lower() in _SECTIONS else None
+                if section is None:
+                    warnings.append(
+                        f"{path}:{line}: unknown section '[{name}]' is ignored{_like(name, _SECTIONS)}"
+                    )
+            case Option(line, name, None):
+                warnings.append(f"{path}:{line}: '{name}' is ignored: it has no '='")
+            case Option(line, name, str(raw)):
+                if section is None:
+                    reason = advice(name) or "it is in no known section"
+                    warnings.append(f"{path}:{line}: '{name}' is ignored: {reason}")
+                elif (spec := _BY_NAME.get((section, name))) is not None:
+                    yield line, spec, raw
+                else:
+                    options = {option for of, option in _BY_NAME if of == section}
+                    hint = f"; {old}" if (old := advice(name)) else _like(name, options)
+                    warnings.append(f"{path}:{line}: unknown option '{name}' in [{section}] is ignored{hint}")
+            case _:
+                raise AssertionError(item)
+
+
+def _like(name: str, known: set[str]) -> str:
+    near = difflib.get_close_matches(name.lower(), sorted(known), n=1)
+    return f"; did you mean '{near[0]}'?" if near else ""

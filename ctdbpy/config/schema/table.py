@@ -1,0 +1,509 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The table of settings. ctdb.conf is read with it; docs/settings.md and the manual page are made from it.
+
+Rows marked `own` exist only in this daemon. Debian's ctdbd ignores unknown options, so both daemons can use
+the same file. Source: ctdb.conf(5) of 4.17 and of newest master.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ctdbpy.config.parsing.quantities import truth, whole_number
+from ctdbpy.config.parsing.values import (
+    Context,
+    Value,
+    read_address,
+    read_automatic,
+    read_boolean,
+    read_command,
+    read_device,
+    read_directory,
+    read_integer,
+    read_link_security,
+    read_log_format,
+    read_log_level,
+    read_log_location,
+    read_port,
+    read_quorum,
+    read_script,
+    read_string,
+    read_transport,
+)
+from ctdbpy.config.schema.cluster_lock import read_deprecated_lock, read_lock
+from ctdbpy.config.schema.storage import read_storage_driver
+from ctdbpy.values import immutable
+
+
+@immutable
+class SettingSpec:
+    """A setting: its place in the file, its field in `Settings`, and the function that parses its value."""
+
+    section: str
+    option: str
+    field: str
+    values: str
+    default: str
+    meaning: str
+    read: Callable[[str, Context], Value]
+    own: bool = False
+    newest: bool = False
+    """Upstream has this option only in releases after 4.17."""
+    shared: bool = False
+    """It does harm if nodes have different values."""
+    unit: str = ""
+    """The unit of a number, for `quantities.whole_number`."""
+
+    def plain(self, text: str) -> str:
+        """Convert a value from cluster.yaml, such as '5 min', to the form of ctdb.conf. Raises Invalid."""
+        if self.read is read_boolean or (self.read is read_automatic and text.lower() != "auto"):
+            return "true" if truth(text) else "false"
+        return str(whole_number(text, self.unit)) if self.unit else text
+
+
+_BOOL = "true, yes, false, no"
+_LEVEL = "ERROR, WARNING, NOTICE, INFO, DEBUG or 0-10"
+
+SETTINGS: tuple[SettingSpec, ...] = (
+    SettingSpec(
+        "logging",
+        "location",
+        "log_location",
+        "file:PATH, syslog, syslog:METHOD",
+        "file:/var/log/ctdb/log.ctdb",
+        (
+            "Where to write the log. METHOD is nonblocking (datagrams to /dev/log), udp or udp-rfc5424 "
+            "(127.0.0.1 port 514). The directory of PATH must exist."
+        ),
+        read_log_location,
+    ),
+    SettingSpec(
+        "logging",
+        "log level",
+        "log_level",
+        _LEVEL,
+        "NOTICE",
+        "Log lines of this level and more important ones.",
+        read_log_level,
+    ),
+    SettingSpec(
+        "logging",
+        "format",
+        "log_format",
+        "text, json",
+        "text",
+        (
+            "Format of lines in a log file and on standard error. text is upstream's format. With json, each "
+            "line is a JSON object with time, host, program, pid, level, text and incident "
+            "(docs/operations.md). It has no effect on syslog."
+        ),
+        read_log_format,
+        own=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "cluster lock",
+        "cluster_lock",
+        "FILE or !COMMAND",
+        "none",
+        (
+            "A lock that only one side of a split cluster can hold, the same on all nodes; none for no lock. "
+            "FILE is a full path on the cluster file system. Its directory must exist; the daemon creates "
+            "the file, which must never be removed, and locks it as upstream's helper does. !COMMAND is a "
+            "program with arguments separated by blanks, run without a shell. It prints 0 when it has taken "
+            "the lock, 1 if another node holds it, 2 after a timeout, 3 after an error. It runs as long as "
+            "it holds the lock, and releases it on SIGTERM."
+        ),
+        read_lock,
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "recovery lock",
+        "recovery_lock",
+        "FILE or !COMMAND",
+        "none",
+        "Deprecated name of 'cluster lock'. Used if 'cluster lock' is not set.",
+        read_deprecated_lock,
+    ),
+    SettingSpec(
+        "cluster",
+        "cluster lock timeout",
+        "lock_timeout_s",
+        "seconds, from 1",
+        "120",
+        "How long a node waits for the cluster lock to answer, when it takes the lock and while it holds it.",
+        read_integer(1),
+        unit="s",
+    ),
+    SettingSpec(
+        "cluster",
+        "leader capability",
+        "leader_capability",
+        _BOOL,
+        "true",
+        "Whether this node may become leader.",
+        read_boolean,
+    ),
+    SettingSpec(
+        "cluster",
+        "leader timeout",
+        "leader_timeout_s",
+        "seconds, from 1",
+        "5",
+        "If a node has not heard the leader for this time, it calls an election.",
+        read_integer(1),
+        unit="s",
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "node address",
+        "node_address",
+        "IP address",
+        "the first address in the nodes file that this host has",
+        "The private address of this node. It must be in the nodes file.",
+        read_address,
+    ),
+    SettingSpec(
+        "cluster",
+        "transport",
+        "transport",
+        "tcp",
+        "tcp",
+        "How nodes communicate with each other.",
+        read_transport,
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "nodes list",
+        "nodes_list",
+        "FILE or !COMMAND",
+        "/etc/ctdb/nodes",
+        "The nodes file, or a command that prints its contents (full path, arguments separated by blanks, no "
+        "quoting).",
+        read_string,
+        newest=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "quorum",
+        "quorum",
+        "auto, majority, lock, none",
+        "auto",
+        (
+            "What nodes need in order to serve: a majority of the configured nodes, the cluster lock, or "
+            "neither (as in upstream). auto means majority for three or more nodes, otherwise lock if one is "
+            "set. A change takes effect when the files of all nodes have the same value. Until then the "
+            "previous quorum applies."
+        ),
+        read_quorum,
+        own=True,
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "fence command",
+        "fence_command",
+        "FILE [ARGUMENTS]",
+        "none",
+        (
+            "Program that switches off a lost node before the others continue without it. The leader runs it "
+            "without a shell as 'FILE ARGUMENTS off PNN ADDRESS', with the node's private address. Status 0 "
+            "means that the node is certainly off. After any other status, or a timeout, it is run again. "
+            "Until it succeeds, the others neither recover databases nor take over the node's addresses. "
+            "FILE is a full path, and blanks separate the arguments. Needs a quorum."
+        ),
+        read_command,
+        own=True,
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "fence timeout",
+        "fence_timeout_s",
+        "seconds, from 1",
+        "20",
+        "Time limit for the fence command and for the storage driver.",
+        read_integer(1),
+        unit="s",
+        own=True,
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "storage driver",
+        "storage_driver",
+        "cephfs [OPTIONS], glusterfs, FILE [ARGUMENTS], none",
+        "none",
+        (
+            "Makes the cluster file system release a lost node, so that clients do not wait for its timeout. "
+            "cephfs evicts the node, which also fences it; its options are user=NAME, conf=FILE and fs=NAME. "
+            "glusterfs ends the connections to the node. The leader runs a program as 'FILE ARGUMENTS "
+            "release PNN ADDRESS'. Needs a quorum."
+        ),
+        read_storage_driver,
+        own=True,
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "watchdog",
+        "watchdog",
+        "FILE",
+        "none",
+        (
+            "A watchdog device, such as /dev/watchdog. It resets this host if the node has lost the right to "
+            "serve and has not given up its records and addresses. The others then know when a lost node is "
+            "certainly off, and need no fence device for it. Needs quorum = majority."
+        ),
+        read_device,
+        own=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "watchdog timeout",
+        "watchdog_timeout_s",
+        "seconds, from 5",
+        "10",
+        (
+            "The watchdog resets the host after this time. Without a fence device, failover after the loss "
+            "of a whole host takes as long."
+        ),
+        read_integer(5),
+        unit="s",
+        own=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "disk heartbeat",
+        "disk_heartbeat",
+        "FILE",
+        "none",
+        (
+            "A block device that all nodes share, or a file on the cluster file system, of at least 1 MiB. "
+            "Each node writes its own block there. So the others know whether a node that cannot be reached "
+            "is dead or only cut off, and it can be asked to give up its records and addresses."
+        ),
+        read_device,
+        own=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "disk heartbeat threshold",
+        "disk_threshold",
+        "number, from 7",
+        "31",
+        (
+            "How long this node's way to that disk may hang, as OCFS2 counts it: timeout in seconds / 2 + 1. "
+            "31 means 60 s. It must be more than multipath or iSCSI need to change the path. After that time "
+            "a node gives its addresses to nodes that reach the disk. If none does, all go on."
+        ),
+        read_integer(7),
+        own=True,
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "port",
+        "port",
+        "1-65535",
+        "service ctdb in /etc/services, else 4379",
+        "TCP port of the links between nodes. It must be the same on all nodes.",
+        read_port,
+        unit="number",
+        own=True,
+        shared=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "privileged ports only",
+        "privileged_ports_only",
+        _BOOL,
+        "false",
+        (
+            "Refuse node links from ports above 1023, which any user of a node can open. This release "
+            "connects from lower ports; Debian's ctdbd and ctdbpyd 0.1.0 do not."
+        ),
+        read_boolean,
+        own=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "link security",
+        "link_security",
+        "allow, prefer, require",
+        "allow",
+        (
+            "Whether links between nodes may be plain. Nodes that have the cluster key make their links "
+            "secure in any case. allow: a link begins plainly, and is secure a moment later if both nodes "
+            "can. prefer: it is plain only if the other node cannot do better. require: there are no plain "
+            "links (docs/security.md)."
+        ),
+        read_link_security,
+        own=True,
+    ),
+    SettingSpec(
+        "database",
+        "volatile database directory",
+        "volatile_directory",
+        "directory",
+        "/var/lib/ctdb/volatile",
+        "Directory of volatile databases, on local storage. It must exist. It may be on a tmpfs.",
+        read_directory,
+    ),
+    SettingSpec(
+        "database",
+        "persistent database directory",
+        "persistent_directory",
+        "directory",
+        "/var/lib/ctdb/persistent",
+        "Directory of persistent databases, on local storage that survives a restart. It must exist.",
+        read_directory,
+    ),
+    SettingSpec(
+        "database",
+        "state database directory",
+        "state_directory",
+        "directory",
+        "/var/lib/ctdb/state",
+        "Directory of the daemon's own databases. It must exist.",
+        read_directory,
+    ),
+    SettingSpec(
+        "database",
+        "lock debug script",
+        "lock_debug_script",
+        "file name",
+        "none",
+        (
+            "Script in /etc/ctdb to run if a program holds a lock of a database for more than ten seconds. "
+            "Its arguments are upstream's: PID of the waiting process, RECORD or DB, file, MUTEX or FCNTL. "
+            "Its output is logged. A directory in the value is ignored."
+        ),
+        read_script,
+    ),
+    SettingSpec(
+        "database",
+        "tdb mutexes",
+        "tdb_mutexes",
+        _BOOL,
+        "true",
+        "Use robust mutexes instead of file locks for volatile databases.",
+        read_boolean,
+        shared=True,
+    ),
+    SettingSpec(
+        "event",
+        "debug script",
+        "event_debug_script",
+        "file name",
+        "none",
+        "Script in /etc/ctdb to run if an event script hangs. A directory in the value is ignored.",
+        read_script,
+    ),
+    SettingSpec(
+        "failover",
+        "disabled",
+        "failover_disabled",
+        _BOOL,
+        "false",
+        "Never move public addresses.",
+        read_boolean,
+        shared=True,
+    ),
+    SettingSpec(
+        "failover",
+        "configure addresses",
+        "puts_addresses",
+        _BOOL,
+        "true",
+        "Whether the daemon adds public addresses to interfaces. If false, other software has to do it; "
+        "events and `ctdbctl ip list` say on which node each address belongs.",
+        read_boolean,
+        own=True,
+        shared=True,
+    ),
+    SettingSpec(
+        "failover",
+        "scripts first",
+        "scripts_first",
+        "auto, true, false",
+        "auto",
+        "Whether event scripts run before addresses move, not afterwards. auto means true if an NFS event "
+        "script is enabled.",
+        read_automatic,
+        own=True,
+        shared=True,
+    ),
+    SettingSpec(
+        "failover",
+        "shutdown failover timeout",
+        "shutdown_failover_timeout_s",
+        "seconds, 0 is off",
+        "10",
+        "How long a node that shuts down waits until other nodes have taken over its addresses.",
+        read_integer(0),
+        unit="s",
+        newest=True,
+    ),
+    SettingSpec(
+        "failover",
+        "shutdown extra timeout",
+        "shutdown_extra_timeout_s",
+        "seconds",
+        "0",
+        "How long a node that shuts down keeps running after other nodes have taken over its addresses, so "
+        "that clients can reclaim their open files.",
+        read_integer(0),
+        unit="s",
+        newest=True,
+    ),
+    SettingSpec(
+        "legacy",
+        "realtime scheduling",
+        "realtime_scheduling",
+        _BOOL,
+        "true",
+        "Run the processes that send heartbeats and move addresses with real-time priority, and the daemon "
+        "with nice value -20, so that a busy machine does not delay them.",
+        read_boolean,
+    ),
+    SettingSpec(
+        "legacy",
+        "lmaster capability",
+        "lmaster_capability",
+        _BOOL,
+        "true",
+        "Whether this node may be the location master (lmaster) of records.",
+        read_boolean,
+    ),
+    SettingSpec(
+        "legacy",
+        "start as stopped",
+        "start_as_stopped",
+        _BOOL,
+        "false",
+        "Start with the flag STOPPED.",
+        read_boolean,
+    ),
+    SettingSpec(
+        "legacy",
+        "start as disabled",
+        "start_as_disabled",
+        _BOOL,
+        "false",
+        "Start with the flag DISABLED.",
+        read_boolean,
+    ),
+    SettingSpec(
+        "legacy",
+        "script log level",
+        "script_log_level",
+        _LEVEL,
+        "ERROR",
+        "The level at which the output of event scripts is logged.",
+        read_log_level,
+    ),
+)

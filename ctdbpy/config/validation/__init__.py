@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Finds mistakes and risks in a configuration that is well-formed."""

@@ -1,0 +1,229 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Finds mistakes in files of event scripts and services before an event runs."""
+
+from __future__ import annotations
+
+import difflib
+import os
+import re
+import subprocess
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from ctdbpy.config.configuration import Configuration
+from ctdbpy.config.legacy.home_nodes import homes_without_effect
+from ctdbpy.config.legacy.script_options import option_files, option_slips, parse_plain_options
+from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.paths import ISCSI_FILE, Paths
+from ctdbpy.config.schema.cluster_file import EVERY_SCRIPT, ClusterFile
+from ctdbpy.config.schema.script_variables import why_not_value, why_unknown
+from ctdbpy.config.services import iscsi_targets
+from ctdbpy.config.services.lists import AUTO, read_members, read_routes
+from ctdbpy.config.services.nfs_checks import check_files, read_check
+from ctdbpy.errors import ConfigError, ServiceError
+from ctdbpy.values import immutable
+
+_ETC: Final = "/etc/ctdb/"
+_SHELL_LIMIT_S: Final = 10.0
+_SYNTAX: Final = re.compile(r"\S+: (?:line )?([0-9]+): (.*)")
+_CURLY: Final = "\u2018\u2019\u201a\u201b\u201c\u201d\u201e\u201f\u00ab\u00bb"
+
+
+class Remark(NamedTuple):
+    """A mistake, or another remark for the administrator."""
+
+    text: str
+    is_mistake: bool = True
+
+
+class _Option(NamedTuple):
+    """An option for one event script or for all. `where` is its file and line."""
+
+    script: str
+    name: str
+    value: str
+    where: str
+
+
+def check_service_files(
+    paths: Paths, cluster: ClusterFile | None, configuration: Configuration | None
+) -> Iterator[Remark]:
+    """Check the options and files of all services.
+
+    cluster: The cluster file, None if upstream's files are used. configuration: None if it has mistakes;
+    checks that need it are then left out.
+    """
+    options: list[_Option] = []
+    if cluster is not None:
+        options += (
+            _Option(each.script, each.name, each.value, f"{cluster.source}:{each.line}")
+            for each in cluster.services
+        )
+    for script, path in option_files(paths.etc):
+        yield from _read_options(script, path, str(paths.etc), options)
+    yield from _check_scripts(options, paths)
+    scripts = _texts_of_scripts(paths.event_scripts)
+    for option in options:
+        yield from _check_option(option, scripts)
+    named = _Named({(each.script, each.name): each.value for each in options}, paths.etc)
+    yield from _check_nfs(named.file("60.nfs", "CTDB_NFS_CHECKS_DIR") or paths.etc / "nfs-checks.d")
+    yield from _check_lists(named, configuration)
+    yield from _check_iscsi(named, configuration)
+    if configuration is not None and cluster is None and configuration.home_nodes:
+        nodes = {node.pnn for node in configuration.nodes if not node.deleted}
+        addresses = {each.address for each in configuration.public_addresses}
+        for line in homes_without_effect(paths.home_nodes, nodes, addresses):
+            yield Remark(line, is_mistake=False)
+
+
+# -- options ----------------------------------------------------------------------------------------
+
+
+def _read_options(script: str, path: Path, base: str, options: list[_Option]) -> Iterator[Remark]:
+    """Add the file's options to `options`. Yields a remark for each line that the shell reads differently."""
+    try:
+        text = read_text(path, any_bytes=True)
+    except ConfigError as error:
+        yield from map(Remark, str(error).split("\n"))
+        return
+    if text is None:
+        return
+    yield from map(Remark, _syntax_errors(text, path))
+    yield from (Remark(f"{path}:{line}: {problem}") for line, problem in option_slips(text, base))
+    options += (
+        _Option(script, name, value, f"{path}:{line}")
+        for line, name, value in parse_plain_options(text, base)
+    )
+
+
+def _syntax_errors(text: str, path: Path) -> Iterator[str]:
+    """Syntax errors according to `sh -n`, which runs nothing. Such a file makes every event script fail."""
+    try:
+        read = subprocess.run(
+            ["/bin/sh", "-n"],
+            input=text.encode(errors="surrogateescape"),
+            capture_output=True,
+            timeout=_SHELL_LIMIT_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return
+    if read.returncode:
+        said = (read.stderr.decode(errors="replace").splitlines() or ["it is not shell text"])[0]
+        found = _SYNTAX.fullmatch(said)
+        line, reason = (found[1], found[2]) if found else ("1", said)
+        yield f"{path}:{line}: the shell cannot read it, so no event script runs: {reason}"
+
+
+def _check_scripts(options: Iterable[_Option], paths: Paths) -> Iterator[Remark]:
+    """Remarks about options for event scripts that do not exist."""
+    brought = {path.stem for path in (paths.data / "events" / "legacy").glob("*.script")}
+    if not brought:
+        return  # The package's scripts are not installed, so it is unknown which ones exist.
+    known = brought | {path.stem for path in paths.event_scripts.glob("*.script")} | {EVERY_SCRIPT}
+    for script, where in {each.script: each.where for each in options}.items():
+        if script not in known:
+            near = difflib.get_close_matches(script, sorted(known), n=1)
+            hint = f"; did you mean '{near[0]}'?" if near else ""
+            yield Remark(f"{where}: there is no event script '{script}'{hint}", is_mistake=False)
+
+
+def _check_option(option: _Option, scripts: str) -> Iterator[Remark]:
+    where = f"{option.where}: {option.name}='{option.value}'"
+    if option.value[:1] and option.value[0] in _CURLY:
+        yield Remark(f'{where}: the quote {option.value[0]} is part of the value; write " instead')
+    elif problem := why_not_value(option.name, option.value):
+        yield Remark(f"{where} is not valid: {problem}")
+    elif (problem := why_unknown(option.name)) and option.name not in scripts:
+        yield Remark(f"{option.where}: '{option.name}' has no effect: {problem}", is_mistake=False)
+
+
+def _texts_of_scripts(directory: Path) -> str:
+    """The text of all enabled scripts. The administrator's own scripts may read options that ours do not."""
+    texts = []
+    for path in directory.glob("*.script"):
+        try:
+            texts.append(path.read_text(encoding="utf-8", errors="replace"))
+        except OSError:
+            continue
+    return "\n".join(texts)
+
+
+# -- files that options name ------------------------------------------------------------------------
+
+
+@immutable
+class _Named:
+    """Options that name files."""
+
+    values: Mapping[tuple[str, str], str]
+    etc: Path
+
+    def file(self, script: str, name: str) -> Path | None:
+        """The file of this option, None if it is not set. In a copy of /etc/ctdb, the copied file."""
+        value = self.values.get((script, name)) or self.values.get((EVERY_SCRIPT, name))
+        if not value:
+            return None
+        copied = self.etc / value.removeprefix(_ETC)
+        return copied if value.startswith(_ETC) and copied.exists() else Path(value)
+
+
+def _check_lists(named: _Named, configuration: Configuration | None) -> Iterator[Remark]:
+    for script, name in (("11.natgw", "CTDB_NATGW_NODES"), ("91.lvs", "CTDB_LVS_NODES")):
+        path = named.file(script, name)
+        if path is None:
+            continue
+        try:
+            members = read_members(path, name)
+        except ServiceError as error:
+            yield Remark(str(error))
+            continue
+        private = {node.address for node in configuration.nodes} if configuration else set()
+        for member in members if private else ():
+            if member.address not in private:
+                yield Remark(f"{path}: '{member.address}' is not a node's private address")
+    name = "CTDB_PER_IP_ROUTING_CONF"
+    path = named.file("13.per_ip_routing", name)
+    if path is not None and str(path) != AUTO:
+        try:
+            read_routes(path, name)
+        except ServiceError as error:
+            yield Remark(str(error))
+
+
+def _check_nfs(directory: Path) -> Iterator[Remark]:
+    files = check_files(directory)
+    for path in files:
+        try:
+            read_check(path)
+        except ConfigError as error:
+            yield from map(Remark, str(error).split("\n"))
+    for path in sorted(set(directory.glob("*.check")) - set(files)):
+        yield Remark(f"'{path}' is not read: its name must be NN.SERVICE.check", is_mistake=False)
+
+
+def _check_iscsi(named: _Named, configuration: Configuration | None) -> Iterator[Remark]:
+    given = named.file("70.iscsi", "CTDB_ISCSI_TARGETS")
+    path = given or named.etc / ISCSI_FILE
+    try:
+        declaration = iscsi_targets.load(path)
+    except ConfigError as error:
+        yield from map(Remark, str(error).split("\n"))
+        return
+    if declaration is None:
+        if given is not None:
+            yield Remark(f"cannot read CTDB_ISCSI_TARGETS='{path}': {os.strerror(2)}")
+        return
+    if configuration is None:
+        return
+    public = {each.address for each in configuration.public_addresses}
+    if configuration.cluster is not None:
+        public = {each.address for each in configuration.cluster.addresses}
+    for target in declaration.targets:
+        if target.address not in public:
+            yield Remark(
+                f"{path}: target '{target.name}' is at '{target.address}', which is none of the public "
+                f"addresses in '{configuration.public_addresses_source}'",
+                is_mistake=False,
+            )

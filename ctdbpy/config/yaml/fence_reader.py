@@ -1,0 +1,199 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Reads the fence devices of a node from cluster.yaml."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Final
+
+from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
+from ctdbpy.config.parsing.quantities import truth, whole_number
+from ctdbpy.config.parsing.values import Invalid
+from ctdbpy.config.schema.fence_devices import SWITCH_MODELS, FenceDevice, Kind, Levels
+from ctdbpy.config.yaml.parser import Mapping, Sequence, Tree
+from ctdbpy.config.yaml.tree_reader import TreeReader
+
+_ANY_KIND: Final = ("delay", "timeout")
+#: The other keys of each kind. A key that ends in " file" names a file with a secret.
+_KEYS: Final = {
+    Kind.IPMI: ("username", "password file", "key file", "privilege", "port"),
+    Kind.SNMP: ("outlet", "community file", "model", "port"),
+    Kind.AGENT: ("options", "secrets"),
+    Kind.COMMAND: ("status",),
+    Kind.DISK: (),
+}
+_NEEDED: Final = {Kind.IPMI: ("username", "password file"), Kind.SNMP: ("outlet", "community file")}
+_FILE: Final = " file"
+_AGENT: Final = re.compile(r"(/[^\s]*/)?fence_\w+")
+#: Waits for an answer at a terminal, and then for a daemon of another cluster manager.
+_MANUAL: Final = "fence_ack_manual"
+_SECRET: Final = re.compile(r"(passw|pwd|community|token|secret)(?!.*_(script|file)$)", re.I)
+_DELAY_S_MAX: Final = 300
+_TIMEOUT_S_MAX: Final = 3600
+#: A controller takes names of up to 16 letters, and passwords of up to 20.
+_USERNAME_MAX: Final = 16
+
+
+class FenceReader(TreeReader):
+    """Reads the value of `fence`: a list of devices, or of lists whose devices are used together."""
+
+    def levels(self, tree: Tree | None) -> Levels:
+        """The devices by level. Wrong ones are noted and left out."""
+        found = []
+        for item in self._items(tree, "fence", "a list of devices"):
+            parts = item.items if isinstance(item, Sequence) else (item,)
+            level = tuple(device for part in parts if (device := self._device(part)) is not None)
+            if level:
+                found.append(level)
+        return tuple(found)
+
+    def _device(self, tree: Tree) -> FenceDevice | None:
+        if not isinstance(tree, Mapping):
+            self._say(tree.line, "a fence device needs names with values, such as '- ipmi: 10.0.9.1'")
+            return None
+        names = [key.text for key, _value in tree]
+        kinds = [kind for kind in _KEYS if kind.value in names]
+        if len(kinds) != 1:
+            known = ", ".join(kind.value for kind in _KEYS)
+            self._say(tree.line, f"a fence device has exactly one of the keys {known}")
+            return None
+        (kind,) = kinds
+        before = len(self._problems)
+        fields = self._fields(tree, f"a fence device '{kind.value}'", (kind.value, *_KEYS[kind], *_ANY_KIND))
+        target = self._text(fields[kind.value], kind.value)
+        if target is not None and (problem := _target_problem(kind, target)):
+            self._say(fields[kind.value].line, f"{kind.value}: '{target}' is not valid: {problem}")
+        for name in _NEEDED.get(kind, ()):
+            if name not in fields:
+                self._say(tree.line, f"the fence device '{kind.value}' needs '{name}'")
+        options, secrets = self._agent(fields) if kind is Kind.AGENT else self._built_in(kind, fields)
+        device = FenceDevice(
+            kind=kind,
+            target=target or "",
+            options=tuple(options),
+            secrets=tuple(secrets),
+            delay_s=self._seconds(fields, "delay", 0, 0, _DELAY_S_MAX),
+            timeout_s=self._seconds(fields, "timeout", kind.timeout_s, 1, _TIMEOUT_S_MAX),
+            line=tree.line,
+        )
+        return device if len(self._problems) == before else None
+
+    def _built_in(
+        self, kind: Kind, fields: dict[str, Tree]
+    ) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
+        options: list[tuple[str, str]] = []
+        secrets: list[tuple[str, str]] = []
+        for name in _KEYS[kind]:
+            text = self._text(fields.get(name), name)
+            if text is None:
+                continue
+            if name.endswith(_FILE):
+                secrets.append((name.removesuffix(_FILE), self._path(fields[name], name, text)))
+                continue
+            try:
+                options.append((name, _CHECKS[name](text)))
+            except Invalid as error:
+                self._say(fields[name].line, f"'{name}': '{text}' is not valid: {error}")
+        return options, secrets
+
+    def _agent(self, fields: dict[str, Tree]) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
+        options: list[tuple[str, str]] = []
+        for key, value in self._pairs(fields.get("options"), "options"):
+            text = self._text(value, key.text)
+            if key.text == "action":
+                self._say(key.line, f"the daemon sets the option '{key.text}' itself; remove it")
+            elif _SECRET.search(key.text):
+                self._say(
+                    key.line,
+                    f"'{key.text}' is a secret: write it into a file that only root can read, and name the "
+                    f"file: 'secrets: {{{key.text}: /etc/ctdbpy/secrets/NAME}}'",
+                )
+            elif text is not None:
+                options.append((key.text, text))
+        return options, list(self._secret_files(fields.get("secrets")))
+
+    def _secret_files(self, tree: Tree | None) -> Iterator[tuple[str, str]]:
+        for key, value in self._pairs(tree, "secrets"):
+            if (text := self._text(value, key.text)) is not None:
+                yield key.text, self._path(value, key.text, text)
+
+    def _path(self, tree: Tree, name: str, text: str) -> str:
+        if not text.startswith("/"):
+            self._say(tree.line, f"'{name}': write the full path of a file that contains the secret")
+        return text
+
+    def _seconds(self, fields: dict[str, Tree], name: str, default: int, least: int, most: int) -> int:
+        text = self._text(fields.get(name), name)
+        if text is None:
+            return default
+        try:
+            seconds = whole_number(text, "s")
+            if not least <= seconds <= most:
+                raise Invalid(f"write a time from {least} to {most} s")
+        except Invalid as error:
+            self._say(fields[name].line, f"'{name}': '{text}' is not valid: {error}")
+            return default
+        return seconds
+
+
+def _target_problem(kind: Kind, text: str) -> str:
+    match kind:
+        case Kind.IPMI | Kind.SNMP:
+            if parse_address(text) is None:
+                # A host name would need a name server while nodes are lost.
+                return why_not_an_address(text)
+        case Kind.AGENT:
+            if _AGENT.fullmatch(text) is None:
+                return "write the name of a fence agent, such as fence_virsh"
+            if text.endswith(_MANUAL):
+                return "it only asks a person; leave it out, and run 'ctdbctl node confirm-off NODE' instead"
+        case Kind.DISK:
+            with suppress(Invalid):
+                if truth(text):
+                    return ""
+            return "write 'disk: yes', or leave the device out; the setting 'disk heartbeat' names the disk"
+        case Kind.STORAGE:
+            raise AssertionError("it has no key")
+        case Kind.COMMAND:
+            if not text.startswith("/") or len(text.split()) > 1:
+                return "write the full path of a program, without arguments"
+    return ""
+
+
+def _port(text: str) -> str:
+    if not text.isdecimal() or not 0 < int(text) < 65536:
+        raise Invalid("write a port from 1 to 65535")
+    return text
+
+
+def _outlet(text: str) -> str:
+    if re.fullmatch(r"[0-9]{1,5}(\.[0-9]{1,5})*", text) is None:
+        raise Invalid("write the number of an outlet")
+    return text
+
+
+def _word_of(*known: str) -> Callable[[str], str]:
+    def check(text: str) -> str:
+        if text.lower() not in known:
+            raise Invalid(f"write one of {', '.join(known)}")
+        return text.lower()
+
+    return check
+
+
+def _username(text: str) -> str:
+    if len(text.encode()) > _USERNAME_MAX:
+        raise Invalid(f"controllers accept names of up to {_USERNAME_MAX} letters")
+    return text
+
+
+_CHECKS: Final[dict[str, Callable[[str], str]]] = {
+    "username": _username,
+    "privilege": _word_of("operator", "administrator"),
+    "port": _port,
+    "outlet": _outlet,
+    "model": _word_of(*SWITCH_MODELS),
+    "status": lambda text: "yes" if truth(text) else "no",
+}

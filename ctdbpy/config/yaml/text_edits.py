@@ -1,0 +1,100 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Changes one value in the text of a YAML file. Comments, order and all other lines stay as they are."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import yaml
+
+from ctdbpy.config.yaml.writer import quoted
+from ctdbpy.errors import ConfigError
+
+#: The way to a value: names in mappings, and positions in lists.
+Keys = Sequence[str | int]
+
+
+def with_value(text: str, keys: Keys, value: str, source: str) -> str:
+    """The text with `value` at `keys`. Missing names are added. `text` has to be a valid cluster file.
+
+    Raises ConfigError if the file has a form in which the change would alter anything else.
+    """
+    text = text if text.endswith("\n") else f"{text}\n"
+    top = yaml.compose(text, yaml.BaseLoader)
+    assert top is not None, "a valid cluster file is not empty"
+    changed = _edit(text, top, keys, quoted(value))
+    try:
+        if texts_of(changed) == _changed_data(texts_of(text), keys, value):
+            return changed
+    except yaml.YAMLError:
+        pass  # reported below
+    raise ConfigError(
+        f"cannot set '{keys[-1]}' in '{source}' without changing other lines; "
+        "edit the file, and run 'ctdbctl config apply'"
+    )
+
+
+def texts_of(text: str) -> Any:
+    """The file as dictionaries and lists, with every value as a text."""
+    return yaml.load(text, yaml.BaseLoader)
+
+
+def _changed_data(data: Any, keys: Keys, value: str) -> Any:
+    if not keys:
+        return value
+    key, *rest = keys
+    if isinstance(key, int):
+        return [*data[:key], _changed_data(data[key], rest, value), *data[key + 1 :]]
+    known = data if isinstance(data, dict) else {}
+    return {**known, key: _changed_data(known.get(key), rest, value)}
+
+
+def _edit(text: str, node: yaml.Node, keys: Keys, value: str) -> str:
+    key, *rest = keys
+    if isinstance(key, int):
+        return _edit(text, node.value[key], rest, value)
+    assert isinstance(node, yaml.MappingNode), "the reader has accepted the file"
+    name, old = next((pair for pair in node.value if pair[0].value == key), (None, None))
+    if name is None or old is None:
+        return _add(text, node, keys, value)
+    if not isinstance(old, yaml.ScalarNode):
+        return _edit(text, old, rest, value)
+    start, end = old.start_mark.index, _end_of(text, old)
+    if start == end and rest and not node.flow_style:
+        # A heading without entries, such as `tunables:`.
+        return _below(text, end, _lines(rest, value, name.start_mark.column + 2))
+    return f"{text[:start]}{' ' if start == end else ''}{_in_braces(rest, value)}{text[end:]}"
+
+
+def _add(text: str, mapping: yaml.MappingNode, keys: Keys, value: str) -> str:
+    """Add an entry after the last one."""
+    if not mapping.flow_style:
+        column = mapping.value[0][0].start_mark.column
+        # At the top level, comments after the last entry stay with that entry.
+        end = _end_of(text, mapping) if column else mapping.end_mark.index - 1
+        return _below(text, end, _lines(keys, value, column))
+    end = _end_of(text, mapping.value[-1][1]) if mapping.value else mapping.end_mark.index - 1
+    return f"{text[:end]}{', ' if mapping.value else ''}{_in_braces(keys, value)[1:-1]}{text[end:]}"
+
+
+def _end_of(text: str, node: yaml.Node) -> int:
+    """The position after a value's last character. YAML's own mark includes the comments after a block."""
+    if isinstance(node, yaml.CollectionNode) and not node.flow_style:
+        last = node.value[-1]
+        return _end_of(text, last[1] if isinstance(node, yaml.MappingNode) else last)
+    return len(text[: node.end_mark.index].rstrip())
+
+
+def _below(text: str, position: int, lines: str) -> str:
+    after = text.index("\n", position) + 1
+    return text[:after] + lines + text[after:]
+
+
+def _lines(keys: Keys, value: str, column: int) -> str:
+    names = (f"{' ' * (column + 2 * depth)}{quoted(str(key))}:" for depth, key in enumerate(keys))
+    return "\n".join(names) + f" {value}\n"
+
+
+def _in_braces(keys: Keys, value: str) -> str:
+    return f"{{{quoted(str(keys[0]))}: {_in_braces(keys[1:], value)}}}" if keys else value

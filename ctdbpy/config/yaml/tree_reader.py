@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Takes values out of a parsed YAML file, and notes what is wrong with them, each with its line."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterable, Iterator
+
+from ctdbpy.config.parsing.quantities import truth
+from ctdbpy.config.parsing.values import Invalid
+from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, kind_of
+
+
+class TreeReader:
+    """What readers of YAML files have in common. A wrong value is noted in `problems` and left out."""
+
+    def __init__(self, problems: list[tuple[int, str]]) -> None:
+        self._problems = problems
+
+    def _say(self, line: int, text: str) -> None:
+        self._problems.append((line, text))
+
+    def _pairs(self, tree: Tree | None, what: str) -> Iterable[tuple[Scalar, Tree]]:
+        if tree is None or (isinstance(tree, Scalar) and tree.is_null):
+            return ()
+        if not isinstance(tree, Mapping):
+            self._say(tree.line, f"{what}: there is {kind_of(tree)}; write names with values ('NAME: VALUE')")
+            return ()
+        return tree
+
+    def _fields(self, tree: Tree | None, what: str, known: tuple[str, ...]) -> dict[str, Tree]:
+        found: dict[str, Tree] = {}
+        for key, value in self._pairs(tree, what):
+            if key.text in known:
+                found[key.text] = value
+            else:
+                hint = like(key.text, known) or f"; known are {', '.join(known)}"
+                self._say(key.line, f"{what}: '{key.text}' is not known{hint}")
+        return found
+
+    def _items(self, tree: Tree | None, name: str, what: str) -> tuple[Tree, ...]:
+        if tree is None or (isinstance(tree, Scalar) and tree.is_null):
+            return ()
+        if not isinstance(tree, Sequence):
+            self._say(tree.line, f"'{name}' has {kind_of(tree)}; write {what}, each item after a '-'")
+            return ()
+        return tree.items
+
+    def _texts(self, tree: Tree | None, name: str) -> Iterator[str]:
+        if isinstance(tree, Scalar):
+            # Accept a single value without a list, and several in one text (with commas or blanks).
+            yield from re.findall(r"[^,;\s]+", self._text(tree, name) or "")
+            return
+        for item in self._items(tree, name, "a list"):
+            if (text := self._text(item, name)) is not None:
+                yield text
+
+    def _text(self, tree: Tree | None, name: str, *, may_be_empty: bool = False) -> str | None:
+        if tree is None:
+            return None
+        if not isinstance(tree, Scalar):
+            self._say(tree.line, f"'{name}' has {kind_of(tree)}; write one value")
+            return None
+        if not tree.text.strip() and not (may_be_empty and not tree.is_null):
+            self._say(tree.line, f"'{name}' has no value; give one or leave the line out")
+            return None
+        if not tree.text.isprintable():
+            self._say(tree.line, f"'{name}' has more than one line, or a character that cannot be printed")
+            return None
+        return tree.text if may_be_empty else tree.text.strip()
+
+    def _boolean(self, tree: Tree | None, name: str) -> bool:
+        text = self._text(tree, name)
+        if tree is None or text is None:
+            return False
+        try:
+            return truth(text)
+        except Invalid as error:
+            self._say(tree.line, f"'{name}': '{text}' is not valid: {error}")
+            return False
+
+
+def like(name: str, known: Iterable[str]) -> str:
+    """The question whether the user meant a name that is known, "" if none is similar."""
+    near = difflib.get_close_matches(name.lower(), sorted(known), n=1)
+    return f"; did you mean '{near[0]}'?" if near else ""

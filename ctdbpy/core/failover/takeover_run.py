@@ -1,0 +1,384 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""One takeover run: ask every node for its addresses, plan, have each address released, then taken.
+
+Addresses do not wait for each other: a node takes one as soon as the nodes that had it have released it.
+
+Source: docs/reference 7.14; docs/allocation.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
+from itertools import count
+from typing import Final
+
+from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
+from ctdbpy.core.failover.allocation import Algorithm, Plan, Rules, allocate_in_slices
+from ctdbpy.core.failover.health_comparison import Comparison
+from ctdbpy.core.failover.moves import (
+    Answer,
+    Survey,
+    Transfer,
+    hindrances_of,
+    may_take,
+    survey_in_slices,
+    transfers_in_slices,
+)
+from ctdbpy.core.failover.placements import PlacementReasons
+from ctdbpy.core.failover.slices import DECODED, ORDERED, SLICE, Slicer
+from ctdbpy.core.messaging.requests import Reply
+from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, Routing
+from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.state import State
+from ctdbpy.errors import ProtocolError
+from ctdbpy.values import immutable
+from ctdbpy.wire.constants import ControlFlag, NodeFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.structures import PublicIpList
+
+#: The node's history keeps the reasons for at most this many moved addresses of a run; the log has all.
+NOTES_MAX: Final = 20
+#: At most this many surveys per run if something keeps changing. Later changes get their own run.
+SURVEYS_MAX: Final = 3
+
+
+@immutable
+class _Decision:
+    """The nodes that were asked, their answers, and the plan made from these."""
+
+    nodes: list[int]
+    answers: list[Answer]
+    survey: Survey
+    plan: Plan
+
+
+class Run:
+    """One run, and what it has found out.
+
+    Args:
+        may_go_on: Asked between the steps. If it returns False, for instance because this node no longer
+            leads, the run stops and no node is told to take an address.
+        take_up: Called before each survey. It marks all requests so far as served by this run, and returns
+            the nodes to rebalance.
+        has_news: Returns True if a run was requested after the last `take_up`.
+        reasons: Knows the owners of addresses, and is told the plan.
+        comparison: Says which nodes are better than an unhealthy one.
+        homes: Reads the home nodes of addresses.
+        only_looks: Move addresses only if no node has one that could be served, or if several nodes have it.
+    """
+
+    def __init__(
+        self,
+        state: State,
+        runner: Runner,
+        routing: Routing,
+        may_go_on: Callable[[], bool],
+        take_up: Callable[[], frozenset[int]],
+        has_news: Callable[[], bool],
+        reasons: PlacementReasons,
+        comparison: Comparison,
+        homes: Callable[[], Awaitable[Mapping[str, int]]],
+        *,
+        only_looks: bool = False,
+    ) -> None:
+        self._state = state
+        self._runner = runner
+        self._routing = routing
+        self._may_go_on = may_go_on
+        self._take_up = take_up
+        self._has_news = has_news
+        self._reasons = reasons
+        self._comparison = comparison
+        self._homes = homes
+        self._only_looks = only_looks
+        self._until_s = state.now_s + 3 * max(state.tunables.takeover_timeout, 1)
+        self._told: list[tuple[int, Control, Promise[Reply]]] = []
+        #: The first error of each node that did not do its part.
+        self.failures: dict[int, str] = {}
+        #: Nodes that refused single addresses, or whose scripts failed for them. They get no ban credits.
+        self._choosy: set[int] = set()
+        self._slicer = Slicer(runner)
+        self.was_stopped = False
+        #: A node did not say which addresses it has, so none may move.
+        self.is_blind = False
+        #: `only_looks` was set, and every address was where it should be.
+        self.is_needless = False
+        #: The plan moves at least one address.
+        self.has_moves = False
+        #: Suspended nodes that have addresses. These stay: the node goes on with them, or drops them itself.
+        self.suspended: set[int] = set()
+
+    # -- the run --------------------------------------------------------------------------------------
+
+    async def move(self) -> None:
+        """Plan, and have every address moved to its node.
+
+        Nodes that do not do their part are in `failures`.
+        """
+        decision = await self._decide()
+        if decision is None:
+            return
+        self._reasons.planned(decision.plan)
+        if decision.survey.is_idle:
+            return
+        transfers = await self._slicer.do(transfers_in_slices(decision.survey, decision.plan))
+        urgent = [each for each in transfers if each.is_urgent]
+        if urgent:
+            self.has_moves = True
+            self._explain(urgent)
+            await self._announce(
+                decision.nodes, {pnn for each in urgent for pnn in (each.taker, *each.holders)}
+            )
+        says: dict[int, dict[str, int]] = {}
+        for answer in decision.answers:
+            says[answer.pnn] = {ip.address.host: ip.pnn for ip in answer.known}
+            await self._slicer.spend(len(answer.known))
+        await self._order(transfers, says)
+        for pnn, opcode, promise in self._told:
+            self._note(pnn, opcode, await promise)
+
+    async def _decide(self) -> _Decision | None:
+        """Ask all nodes, and plan.
+
+        If a run was requested meanwhile, the answers may be outdated: ask again.
+        """
+        state = self._state
+        for rounds in count(1):
+            # Another round means that a run was requested, and that run may move addresses.
+            self._only_looks &= rounds == 1
+            rebalance = self._take_up()
+            nodes = state.connected()
+            homes = await self._homes()
+            unhealthy = {pnn for pnn in nodes if state.nodes[pnn].flags & NodeFlag.UNHEALTHY}
+            answers = await self._ask(nodes, unhealthy)
+            if answers is None:
+                self.is_blind = True
+                return None
+            if not self._goes_on():
+                return None
+            is_last = rounds == SURVEYS_MAX
+            if self._has_news() and not is_last:
+                continue
+            flags = {node.pnn: node.flags for node in state.nodes}
+            # A node that has recovered only after its answer has offered no address.
+            flags |= {pnn: flags[pnn] | NodeFlag.UNHEALTHY for pnn in unhealthy & flags.keys()}
+            survey = await self._slicer.do(survey_in_slices(answers, flags))
+            if self._only_looks and not survey.is_wrong:
+                self.is_needless = True
+                return None
+            survey = self._only_to_better(survey, flags)
+            plan = await self._slicer.do(
+                allocate_in_slices(survey.addresses, self._rules(rebalance, homes, flags))
+            )
+            if not self._goes_on():
+                return None
+            if is_last or not self._has_news():
+                return _Decision(nodes, answers, survey, plan)
+        raise AssertionError("the last survey always ends the loop")
+
+    def _only_to_better(self, survey: Survey, flags: Mapping[int, NodeFlag]) -> Survey:
+        """Let an address leave an unhealthy node only for one that is shown to be better."""
+        unhealthy = {pnn for pnn, own in flags.items() if own == NodeFlag.UNHEALTHY} - self.suspended
+        targets = self._comparison.targets(survey.leaving(unhealthy))
+        return survey.limited(targets | {each.ip: frozenset() for each in survey.leaving(self.suspended)})
+
+    async def _order(self, transfers: Iterable[Transfer], says: dict[int, dict[str, int]]) -> None:
+        """Send the orders for all addresses side by side. The daemon can do other work between batches."""
+        batches = []
+        for batch in _batches(transfers, says):
+            if not self._goes_on():
+                # No node would take an address that is released now.
+                break
+            coros = [self._transfer(transfer, unaware) for transfer, unaware in batch]
+            batches.append(self._runner.spawn("transfers", self._runner.gather("transfer", coros)))
+            await self._slicer.spend(sum(_work(transfer, unaware) for transfer, unaware in batch))
+        for each in batches:
+            await each
+
+    async def tell(self) -> None:
+        """Tell the scripts and programs of every node that the run is over (IPREALLOCATED)."""
+        nodes = self._state.connected()
+        replies = [(pnn, self._call(pnn, Control.IPREALLOCATED)) for pnn in nodes]
+        for pnn, promise in replies:
+            self._note(pnn, Control.IPREALLOCATED, await promise)
+
+    def _rules(
+        self, rebalance: frozenset[int], homes: Mapping[str, int], flags: dict[int, NodeFlag]
+    ) -> Rules:
+        state = self._state
+        return Rules(
+            nodes=len(state.nodes),
+            algorithm=Algorithm.of(state.tunables.ip_alloc_algorithm),
+            no_takeover=bool(state.tunables.no_ip_takeover),
+            no_failback=bool(state.tunables.no_ip_failback),
+            rebalance=rebalance,
+            homes=homes,
+            hindrances=hindrances_of(flags),
+            owners=self._reasons.owners(),
+        )
+
+    # -- step by step -----------------------------------------------------------------------------------
+
+    async def _ask(self, nodes: list[int], unhealthy: set[int]) -> list[Answer] | None:
+        """Ask which addresses each node knows, has and could serve.
+
+        Returns None if a node does not answer: it might have any address.
+        """
+        only = int(ControlFlag.PUBLIC_IP_ONLY_AVAILABLE)
+        asked = [
+            (
+                pnn,
+                self._call(pnn, Control.GET_PUBLIC_IPS),
+                self._call(pnn, Control.GET_PUBLIC_IPS, flags=only),
+            )
+            for pnn in nodes
+        ]
+        answers = []
+        self.suspended.clear()
+        for pnn, known, available in asked:
+            lists = [self._ips(pnn, await each) for each in (known, available)]
+            await self._slicer.spend(sum(DECODED * len(each.ips) for each in lists if each is not None))
+            if lists[0] is not None and lists[1] is not None:
+                answers.append(Answer(pnn, lists[0].ips, lists[1].ips))
+        if len(answers) < len(nodes):
+            return None
+        completed = await self._runner.gather(
+            "fallback", [self._with_fallback(each, each.pnn in unhealthy) for each in answers]
+        )
+        answers = [each for each in completed if each is not None]
+        return answers if len(answers) == len(nodes) else None
+
+    async def _with_fallback(self, answer: Answer, is_unhealthy: bool) -> Answer | None:
+        """If a node is unhealthy, or cannot serve an address that it has, ask what it would keep or take."""
+        state, pnn = self._state, answer.pnn
+        held = tuple(ip for ip in answer.known if ip.pnn == pnn)
+        node = state.peer(pnn)
+        if node is None or node.flags & ~NodeFlag.UNHEALTHY or not answer.known:
+            return answer
+        if not is_unhealthy and len(held) <= sum(ip.pnn == pnn for ip in answer.available):
+            return answer
+        if not self._comparison.can_ask(pnn):
+            return replace(answer, fallback=held if node.flags or is_unhealthy else ())
+        reply = await self._call(pnn, Control.GET_FALLBACK_IPS)
+        if reply.error == IN_RECOVERY:
+            if not held or pnn not in state.sharing():
+                return answer
+            self.suspended.add(pnn)
+            return replace(answer, fallback=held)
+        fallback = self._ips(pnn, reply, Control.GET_FALLBACK_IPS)
+        if fallback is None:
+            return None
+        await self._slicer.spend(DECODED * len(fallback.ips))
+        return replace(answer, fallback=fallback.ips)
+
+    def _ips(self, pnn: int, reply: Reply, opcode: Control = Control.GET_PUBLIC_IPS) -> PublicIpList | None:
+        if not self._note(pnn, opcode, reply):
+            return None
+        try:
+            return PublicIpList.unpack(reply.data)
+        except ProtocolError as error:
+            self.failures.setdefault(pnn, f"{opcode.name}: {error}")
+            return None
+
+    async def _announce(self, nodes: list[int], concerned: set[int | None]) -> None:
+        """Tell all nodes that addresses are about to move, and wait until they are ready.
+
+        With `scripts first` they run their event scripts before they answer. Remote nodes are waited for
+        only if they are concerned.
+        """
+        replies = [(pnn, self._call(pnn, Control.START_IPREALLOCATE)) for pnn in nodes]
+        for pnn, promise in replies:
+            if pnn in self._state.sites.remote and pnn not in concerned:
+                continue
+            reply = await promise
+            if reply.error:
+                self._note(pnn, Control.START_IPREALLOCATE, reply)
+            # Upstream's daemons before 4.21 do not know this control. They answer with a bad status and no
+            # error text, which is no failure.
+
+    async def _transfer(self, transfer: Transfer, unaware: list[int]) -> None:
+        order = transfer.order.pack()
+        releases = [(pnn, self._call(pnn, Control.RELEASE_IP, order)) for pnn in transfer.holders]
+        for pnn in unaware:
+            self._told.append((pnn, Control.RELEASE_IP, self._call(pnn, Control.RELEASE_IP, order)))
+        released = [pnn for pnn, each in releases if self._note(pnn, Control.RELEASE_IP, await each)]
+        if not may_take(transfer, released) or not self._goes_on():
+            return
+        assert transfer.taker is not None
+        reply = await self._call(transfer.taker, Control.TAKEOVER_IP, order)
+        self._note(transfer.taker, Control.TAKEOVER_IP, reply)
+
+    # -- in detail ----------------------------------------------------------------------------------------
+
+    def _call(self, pnn: int, opcode: Control, data: bytes = b"", *, flags: int = 0) -> Promise[Reply]:
+        # All steps of the run share one time limit.
+        left_s = max(self._until_s - self._state.now_s, 0.1)
+        promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=left_s)
+        # The limit holds for this node's own scripts, too.
+        return self._runner.limit(promise, left_s, Reply(-1, b"", TIMED_OUT))
+
+    def _goes_on(self) -> bool:
+        if not self._may_go_on():
+            self.was_stopped = True
+        return not self.was_stopped
+
+    def _note(self, pnn: int, opcode: Control, reply: Reply) -> bool:
+        if reply.is_good:
+            return True
+        text = f"{opcode.name}: {reply.error or f'status {reply.status}'}"
+        if reply.error in (DISCONNECTED, NOT_CONNECTED, IN_RECOVERY):
+            # A recovery follows, and the leader makes another run after it.
+            self.was_stopped = True
+        if reply.status == ADDRESS_REFUSED or (opcode is Control.TAKEOVER_IP and reply.error != TIMED_OUT):
+            self._choosy.add(pnn)
+        self.failures.setdefault(pnn, text)
+        return False
+
+    def culprit(self) -> int | None:
+        """The node that made the run fail and gets ban credits for it, or None.
+
+        A node that only refused single addresses is not blamed: a ban would also end the addresses it serves.
+        """
+        if self.was_stopped or self._state.is_recovering:
+            return None
+        return next((pnn for pnn in self.failures if pnn not in self._choosy), None)
+
+    def _explain(self, urgent: Iterable[Transfer]) -> None:
+        state = self._state
+        for number, transfer in enumerate(urgent):
+            come = " and ".join(f"node {pnn}" for pnn in transfer.holders) or "nowhere"
+            go = "nowhere" if transfer.taker is None else f"node {transfer.taker}"
+            text = f"{transfer.order.address.host} goes from {come} to {go}: {transfer.reason}"
+            state.log(LogLevel.ERROR if transfer.taker is None else LogLevel.NOTICE, text)
+            if number < NOTES_MAX:
+                about = (
+                    transfer.taker if transfer.taker is not None else next(iter(transfer.holders), state.pnn)
+                )
+                state.note("address", about, text)
+
+
+def _batches(
+    transfers: Iterable[Transfer], says: dict[int, dict[str, int]]
+) -> Iterator[list[tuple[Transfer, list[int]]]]:
+    """Split the transfers into batches, each about one slice of work.
+
+    Each transfer comes with the nodes that do not know yet which node will have its address.
+    """
+    batch: list[tuple[Transfer, list[int]]] = []
+    work = 0
+    for transfer in transfers:
+        host, taker = transfer.order.address.host, transfer.order.pnn
+        unaware = [pnn for pnn in transfer.others if says[pnn].get(host) != taker]
+        batch.append((transfer, unaware))
+        work += _work(transfer, unaware)
+        if work >= SLICE:
+            yield batch
+            batch, work = [], 0
+    if batch:
+        yield batch
+
+
+def _work(transfer: Transfer, unaware: list[int]) -> int:
+    return ORDERED * (1 + len(transfer.holders) + len(unaware)) + len(transfer.others)

@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A node that only the leader has lost gives up, and a third node tells the leader so.
+
+If one link is cut, the node at its other end is healthy and still has a majority. It keeps its public
+addresses and feeds its watchdog, so the leader could only switch it off, or wait for ever. Instead the leader
+has the other nodes stop confirming its heartbeats. The node then gives up its addresses, and says so in its
+heartbeats, which the other nodes still hear.
+
+Source: docs/decisions/010.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ctdbpy.core.inputs import PeerState
+from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.state import State
+from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.fences import LeftOut
+
+#: How long the other nodes have to answer.
+ANSWER_S: Final = 0.5
+
+
+class ThirdNodes:
+    """Both sides of the control LEAVE_OUT."""
+
+    def __init__(self, state: State, routing: Routing) -> None:
+        self._state = state
+        self._routing = routing
+
+    async def ask(self, lost: int) -> dict[int, LeftOut]:
+        """Have the main site leave out a lost node. Returns by pnn the answers of those that hear it."""
+        asked = {
+            pnn: self._routing.call(pnn, Control.LEAVE_OUT, U32.pack(lost), timeout_s=ANSWER_S)
+            for pnn in self._state.connected()
+            if pnn not in (self._state.pnn, lost, *self._state.sites.remote)
+        }
+        heard = {}
+        for pnn, answer in asked.items():
+            # An older release refuses the control, which counts as not hearing the node.
+            status = (await answer).status
+            if status in (LeftOut.HEARD, LeftOut.GIVEN_UP):
+                heard[pnn] = LeftOut(status)
+        return heard
+
+    def leave_out(self, pnn: int) -> LeftOut:
+        """Stop confirming the heartbeats of a node, until the next map or the next leader."""
+        state, membership = self._state, self._state.membership
+        if not state.nodes[pnn].is_connected:
+            return LeftOut.UNHEARD
+        membership.exclude({*membership.excluded_since_s, pnn}, state.now_s)
+        sight = state.hearing.peers.get(pnn)
+        if sight not in (PeerState.LIVE, PeerState.STILL):
+            return LeftOut.UNHEARD
+        # The last heartbeat may be from before the node's last recovery. After `silence_s` a newer one has
+        # arrived, or the node would count as silent.
+        since_s = max(membership.excluded_since_s[pnn], state.lease.last_pause_s)
+        is_recent = state.now_s - since_s > state.silence_s + state.sites.extra_s.get(pnn, 0.0)
+        return LeftOut.GIVEN_UP if sight is PeerState.STILL and is_recent else LeftOut.HEARD

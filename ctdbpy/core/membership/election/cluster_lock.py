@@ -1,0 +1,464 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""This node's hold on the cluster lock, and its checks whether another node holds it.
+
+Source: docs/membership.md; docs/reference 7.8, 7.11.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final
+
+from ctdbpy.core.deadlines import earliest
+from ctdbpy.core.effects import DropLock, LogLevel, TakeLock, WriteLockValue
+from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
+from ctdbpy.core.model.roles import Role
+from ctdbpy.core.procedures import Promise
+from ctdbpy.core.state import NOBODY, State
+from ctdbpy.wire.profiles import holds, seen
+from ctdbpy.wire.timeouts import LOCK_KEPT_S
+
+#: Waits between attempts to take the lock. The last one repeats.
+RETRY_WAITS_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8)
+#: An attempt without an answer for this long is reported. It goes on until `cluster lock timeout`.
+SLOW_S: Final = 5.0
+#: Timeout of a check whether the lock is free, the same as upstream's.
+CHECK_TIMEOUT_S: Final = 5.0
+#: The end of a recovery waits no longer than this for that check. A later result still counts.
+CHECK_WAIT_S: Final = 0.1
+#: A problem that repeats is logged again after this time.
+LOG_AGAIN_S: Final = 60.0
+
+#: Subject of the trouble that this node reports if the lock fails or hangs.
+_TROUBLE: Final = "taking the cluster lock"
+_HANGS: Final = "its file system or its service is slow or hangs"
+
+
+class Hold(Enum):
+    """This node's hold on the lock."""
+
+    #: It does not want the lock.
+    IDLE = "idle"
+    #: An attempt is under way.
+    TRYING = "trying"
+    #: It waits before its next attempt.
+    WAITING = "waiting"
+    HELD = "held"
+
+
+HOLD_TRANSITIONS: Final[Mapping[Hold, tuple[Hold, ...]]] = {
+    Hold.IDLE: (Hold.TRYING,),
+    Hold.TRYING: (Hold.HELD, Hold.WAITING, Hold.IDLE),
+    Hold.WAITING: (Hold.TRYING, Hold.IDLE),
+    Hold.HELD: (Hold.WAITING, Hold.IDLE),
+}
+
+
+@dataclass(slots=True)
+class _Check:
+    """A check under way: could this node take the lock, although the leader should hold it?
+
+    waited: the ends of recoveries that wait for the result, until `wait_until_s` at the latest.
+    """
+
+    attempt: int
+    leader: int
+    #: What the leader had reported about the lock before the check began.
+    hold: str
+    began_s: float
+    waited: list[Promise[str]] = field(default_factory=list)
+    wait_until_s: float | None = None
+    #: A recovery has ended without the result. If the lock is free, another recovery is needed.
+    is_late: bool = False
+    #: A regular check, outside recoveries: no recovery needs the result.
+    is_patrol: bool = False
+
+
+class ClusterLock:
+    """Takes the lock between `acquire` and `release`, again and again if need be. Checks it at other times.
+
+    on_free(leader, hold): this node could take the lock although `leader` leads. `hold` is what that node had
+    reported about the lock before the check. Returns why a recovery must not end, or "".
+    on_latency(seconds), on_check_latency(seconds): how long an attempt or a check took.
+    """
+
+    def __init__(
+        self,
+        state: State,
+        *,
+        on_free: Callable[[int, str], str],
+        on_latency: Callable[[float], None],
+        on_check_latency: Callable[[float], None],
+    ) -> None:
+        self._state = state
+        self._on_free = on_free
+        self._on_latency = on_latency
+        self._on_check_latency = on_check_latency
+        self._hold = Hold.IDLE
+        #: Why the last hold has ended.
+        self.why_not_held = "this node has not taken it"
+        #: The lock was taken from this node since `acquire`, for example with its file.
+        self.is_lost = False
+        self._last_attempt = 0
+        self._attempt = 0
+        self._began_s = 0.0
+        #: While TRYING: when the attempt counts as slow, then when it is given up. While WAITING: the retry.
+        self._due_s: float | None = None
+        self._failures = 0
+        self._check: _Check | None = None
+        #: By kind of problem: the text that was logged last, and when to log it again.
+        self._logged: dict[str, tuple[str, float]] = {}
+        #: Result of the present recovery's check, if it came before the recovery asked for it.
+        self._found: str | None = None
+        #: The lock file has been seen on a file system that other hosts can see, too.
+        self.was_mounted = False
+        #: The generation that the lock file had when this node took it; None if the lock cannot keep one.
+        self.value: int | None = None
+        self._writes: list[Promise[None]] = []
+        #: After a long pause: by when this node knows whether it has lost a link meanwhile.
+        self._unsure_until_s = 0.0
+
+    @property
+    def name(self) -> str:
+        """The lock, as log lines name it."""
+        return f"cluster lock {self._state.cluster_lock!r}"
+
+    @property
+    def is_program(self) -> bool:
+        """Whether a program takes the lock. It can only check the lock by taking it for a moment."""
+        return self._state.cluster_lock.startswith("!")
+
+    @property
+    def is_wanted(self) -> bool:
+        return self._hold is not Hold.IDLE
+
+    @property
+    def is_held(self) -> bool:
+        return self._hold is Hold.HELD
+
+    @property
+    def is_refused(self) -> bool:
+        """True if more than one attempt has ended without the lock."""
+        return self._failures > 1
+
+    # -- taking and releasing -------------------------------------------------------------------
+
+    def acquire(self) -> None:
+        """Take the lock, and retry until it is held or `release` is called."""
+        if self._hold is Hold.IDLE:
+            # A check could block the attempt, and its result would be of no use now.
+            self._end_check("an election began")
+            self._found = None
+            self._failures, self.is_lost = 0, False
+            self._try()
+
+    def release(self, reason: str) -> None:
+        """Give the lock back, or stop trying to take it."""
+        self._state.lock.is_contended = False
+        if self.is_wanted:
+            self._give_back(reason)
+            self._enter(Hold.IDLE)
+
+    def retake(self, reason: str) -> None:
+        """Give the lock back and take it again, because this node cannot be sure that it still holds it.
+
+        A leader that needs the lock steps down meanwhile.
+        """
+        if self._hold in (Hold.TRYING, Hold.HELD):
+            self._give_back(reason)
+            self._enter(Hold.WAITING, 0.0)
+
+    def answered(self, answer: LockAnswered) -> None:
+        """An attempt or a check has ended."""
+        if self._check is not None and answer.attempt == self._check.attempt:
+            self._checked(self._check, answer)
+        elif self._hold is Hold.TRYING and answer.attempt == self._attempt:
+            self._tried(answer)
+        elif answer.outcome is LockOutcome.HELD and not (self.is_held and answer.attempt == self._attempt):
+            # This attempt was given up, but has taken the lock after all. No node could ever take it again if
+            # it were not released.
+            self._state.emit(DropLock(answer.attempt))
+
+    def lost(self, loss: LockLost) -> None:
+        """The lock was held and is lost."""
+        if self.is_held and loss.attempt == self._attempt:
+            # A stall that has lasted too long is still only a stall.
+            self.is_lost = not self._state.lock.is_stalled
+            level = LogLevel.ERROR if self.is_lost else self._hang_level
+            self._state.log(level, f"{self.name} is lost: {loss.reason}")
+            self.why_not_held = loss.reason
+            self._enter(Hold.WAITING, 0.0)
+
+    def stalled(self, stall: LockStalled) -> None:
+        """The file system of the held lock has stopped answering, or answers again."""
+        if not self.is_held or stall.attempt != self._attempt:
+            return
+        self._state.lock.is_stalled = stall.is_stalled
+        if stall.is_stalled:
+            self._report(LogLevel.WARNING, f"{self.name} does not answer: {_HANGS}")
+        else:
+            self._state.log(LogLevel.NOTICE, f"{self.name} answers again")
+            self._state.trouble(_TROUBLE, "")
+
+    def write_value(self, generation: int) -> Promise[None]:
+        """Store a generation for later holders. Done when it is on the storage, or the lock is gone."""
+        promise: Promise[None] = Promise()
+        if self.is_held and self.value is not None:
+            self._writes.append(promise)
+            self._state.emit(WriteLockValue(self._attempt, generation))
+        else:
+            promise.resolve(None)
+        return promise
+
+    def value_written(self, written: LockValueWritten) -> None:
+        """The oldest write has ended. If it failed, the cluster goes on: clients are waiting."""
+        if self._writes and written.attempt == self._attempt:
+            if written.error:
+                self._log(LogLevel.WARNING, f"{self.name} has an old generation: {written.error}")
+            self._writes.pop(0).resolve(None)
+
+    def paused(self, seconds: float) -> None:
+        """This host was paused. If the others have given it up, the file system may have done so, too."""
+        if self._state.policy.lock_decides and seconds >= self._state.silence_s:
+            self.retake(f"this host was paused for {seconds:.2f} s")
+        if self._state.policy.lock_decides and LOCK_KEPT_S <= seconds < self._state.silence_s:
+            # The others have waited, but the file system may not have. Only a node without a link to this one
+            # would have taken the lock.
+            self._unsure_until_s = self._state.now_s + self._state.silence_s
+
+    def settle(self) -> None:
+        """A stalled lock counts only while all nodes of the main site are linked to this one."""
+        state = self._state
+        if state.now_s < self._unsure_until_s and not all(node.is_connected for node in state.main_others()):
+            self._unsure_until_s = 0.0
+            self.retake("this host was paused, and a node that cannot be reached may have it")
+        if self.is_program and state.leadership.role is Role.FOLLOWER:
+            # A lock program is not checked regularly, so its trouble would outlast the cause. Until a node
+            # leads, the failure has to count: otherwise failing nodes would pass the lead around without end.
+            self._succeed()
+        if not state.lock.is_stalled or not state.policy.lock_decides:
+            return
+        # A stall may last for minutes, so even a node that has shut down may be back by now.
+        if absent := [node.pnn for node in state.main_others() if not node.is_connected]:
+            self.retake(f"it does not answer, and node {absent[0]}, which cannot be reached, may have it")
+
+    def _try(self) -> None:
+        state = self._state
+        self._attempt, self._began_s = self._new_attempt(), state.now_s
+        self._enter(Hold.TRYING, min(SLOW_S, state.config.lock_timeout_s))
+        state.emit(TakeLock(self._attempt))
+
+    def _tried(self, answer: LockAnswered) -> None:
+        state = self._state
+        self._note(answer)
+        state.lock.is_contended = answer.outcome is LockOutcome.CONTENDED
+        if answer.outcome is LockOutcome.HELD and answer.disk and self.was_mounted:
+            state.emit(DropLock(answer.attempt))
+            self._fail(f"it lies on a disk of this host now ({answer.disk}): mount the cluster file system")
+        elif answer.outcome is LockOutcome.HELD:
+            took_s = state.now_s - self._began_s
+            self._enter(Hold.HELD)
+            self.value = answer.value
+            self._failures = 0
+            self._logged.clear()
+            self._succeed()
+            self._on_latency(took_s)
+            state.log(LogLevel.NOTICE, f"{self.name} is held, taken in {took_s:.3f} s")
+            if took_s * 1000 > state.tunables.reclock_latency_ms:
+                state.log(LogLevel.WARNING, f"{self.name} is slow: taking it took {took_s:.3f} s")
+        elif answer.outcome is LockOutcome.CONTENDED:
+            self._succeed()
+            self._log(LogLevel.NOTICE, f"{self.name} is held elsewhere; this node keeps trying to take it")
+            self._retry()
+        elif answer.outcome is LockOutcome.TIMEOUT:
+            self._time_out(answer.text or _HANGS)
+        else:
+            self._fail(answer.text or "no reason was given")
+
+    def _fail(self, why: str) -> None:
+        self._state.lock.fails = True
+        self._report(LogLevel.ERROR, f"cannot take {self.name}: {why}")
+        self._retry()
+
+    def _time_out(self, why: str) -> None:
+        self._state.lock.fails = False
+        self._report(self._hang_level, f"cannot take {self.name}: {why}")
+        self._retry()
+
+    def _succeed(self) -> None:
+        self._state.lock.fails = False
+        self._state.trouble(_TROUBLE, "")
+
+    def _retry(self) -> None:
+        self._enter(Hold.WAITING, RETRY_WAITS_S[min(self._failures, len(RETRY_WAITS_S) - 1)])
+        self._failures += 1
+
+    def _give_back(self, reason: str) -> None:
+        if self.is_held:
+            self._state.log(LogLevel.NOTICE, f"{self.name} is given back: {reason}")
+            self.why_not_held = reason
+        if self._hold is not Hold.WAITING:
+            self._state.emit(DropLock(self._attempt))
+
+    def _enter(self, hold: Hold, timeout_s: float | None = None) -> None:
+        state = self._state
+        assert hold in HOLD_TRANSITIONS[self._hold], f"{self._hold} cannot become {hold}"
+        self._hold = hold
+        self._due_s = None if timeout_s is None else state.now_s + timeout_s
+        state.lock.view = holds(self._attempt) if hold is Hold.HELD else ""
+        state.lock.is_stalled = False
+        while self._writes:
+            self._writes.pop().resolve(None)
+
+    # -- checking that the leader holds the lock --------------------------------------------------
+
+    def begin_check(self, *, is_patrol: bool = False) -> None:
+        """Begin to check the lock. A recovery does so at its start, so that its end need not wait long.
+
+        Does nothing if this node wants the lock itself.
+        is_patrol: a regular check, outside recoveries. Only `on_free` gets the result.
+        """
+        if not is_patrol:
+            self._found = None
+        if self._check is not None:
+            self._check.is_patrol &= is_patrol
+        elif self._may_check:
+            attempt, leader = self._new_attempt(), self._state.leader
+            profile = self._state.profiles.get(leader)
+            hold = profile.lock if profile else ""
+            self._check = _Check(attempt, leader, hold, self._state.now_s, is_patrol=is_patrol)
+            self._state.emit(TakeLock(attempt, only_look=True))
+
+    def check(self) -> Promise[str]:
+        """Why the recovery must not end. "" if another node has the lock, or if no answer came in time."""
+        promise: Promise[str] = Promise()
+        if not self._may_check:
+            promise.resolve("")
+        elif self._found is not None:
+            promise.resolve(self._found)
+            self._found = None
+        else:
+            self.begin_check()
+            assert self._check is not None
+            self._check.waited.append(promise)
+            self._check.wait_until_s = self._state.now_s + CHECK_WAIT_S
+        return promise
+
+    @property
+    def _may_check(self) -> bool:
+        return bool(self._state.cluster_lock) and not self.is_wanted
+
+    def _checked(self, check: _Check, answer: LockAnswered) -> None:
+        state = self._state
+        self._check = None
+        if not check.is_patrol:
+            self._on_check_latency(state.now_s - check.began_s)
+        self._note(answer)
+        is_led = check.leader == state.leader != NOBODY
+        reason = ""
+        if answer.outcome is LockOutcome.HELD:
+            self._succeed()
+            state.emit(DropLock(check.attempt))
+            reason = self._on_free(state.leader, check.hold) if is_led else ""
+        elif answer.outcome is LockOutcome.CONTENDED:
+            self._succeed()
+            state.lock.view = seen(state.leader) if is_led else ""
+            if is_led:
+                state.lock.shared_disk = answer.disk
+        else:
+            why = answer.text or "no reason was given"
+            self._log(LogLevel.WARNING, f"checking {self.name} failed: {why}")
+            if not self.is_program:
+                state.lock.fails = answer.outcome is LockOutcome.ERROR
+                self._set_trouble(f"cannot take {self.name}: {why}")
+        if check.waited:
+            self._resolve(check, reason)
+        elif check.is_patrol:
+            return
+        elif state.is_recovering and not check.is_late:
+            self._found = reason
+        elif reason:
+            state.want_recovery(reason)
+
+    def _end_check(self, reason: str) -> None:
+        check, self._check = self._check, None
+        if check is not None:
+            self._state.emit(DropLock(check.attempt))
+            self._resolve(check, reason)
+
+    def _resolve(self, check: _Check, reason: str) -> None:
+        check.wait_until_s = None
+        waited, check.waited = check.waited, []
+        for promise in waited:
+            promise.resolve(reason)
+
+    # -- time -------------------------------------------------------------------------------------
+
+    @property
+    def deadline_s(self) -> float | None:
+        """When to retry, or when an attempt, a check or a wait for a check times out."""
+        check = self._check
+        return self._due_s if check is None else earliest(check.began_s + CHECK_TIMEOUT_S, check.wait_until_s)
+
+    def wake(self, now_s: float) -> None:
+        """Retry, or end what has run out of time."""
+        state, check, timeout_s = self._state, self._check, self._state.config.lock_timeout_s
+        if check is not None and now_s >= check.began_s + CHECK_TIMEOUT_S:
+            self._log(LogLevel.WARNING, f"no answer within {CHECK_TIMEOUT_S:g} s whether {self.name} is held")
+            self._end_check("")
+        elif check is not None:
+            check.is_late = True
+            self._resolve(check, "")
+        elif self._hold is Hold.WAITING:
+            self._try()
+        elif now_s < self._began_s + timeout_s:
+            self._due_s = self._began_s + timeout_s
+            state.lock.fails = False
+            self._report(LogLevel.WARNING, f"{self.name} does not answer: {_HANGS}")
+        else:
+            state.emit(DropLock(self._attempt))
+            self._time_out(f"no answer within {timeout_s:g} s ('cluster lock timeout'); {_HANGS}")
+
+    def validate(self) -> None:
+        """Assert the relations between the attributes."""
+        assert (self._due_s is not None) is (self._hold in (Hold.TRYING, Hold.WAITING)), self._hold
+        assert self._check is None or not self.is_wanted
+        assert self._state.cluster_lock or not self.is_wanted
+        assert (self._state.lock.view == holds(self._attempt)) is self.is_held, self._state.lock
+        assert self.is_held or not self._state.lock.is_stalled
+
+    # -- in detail --------------------------------------------------------------------------------
+
+    @property
+    def _hang_level(self) -> LogLevel:
+        return LogLevel.ERROR if self._state.policy.needs_lock else LogLevel.WARNING
+
+    def _new_attempt(self) -> int:
+        self._last_attempt += 1
+        return self._last_attempt
+
+    def _note(self, answer: LockAnswered) -> None:
+        """Note on which file system the lock lies."""
+        if answer.outcome in (LockOutcome.HELD, LockOutcome.CONTENDED):
+            self._state.lock.disk = answer.disk
+            self.was_mounted |= not answer.disk
+
+    def _report(self, level: LogLevel, text: str) -> None:
+        self._set_trouble(text)
+        self._log(level, text)
+
+    def _set_trouble(self, text: str) -> None:
+        # `admin.health.verdict` knows by these words that the lock does not explain an outage.
+        is_needed = self._state.policy.needs_lock or (self._state.lock.fails and self._state.leader == NOBODY)
+        remark = "" if is_needed else " (not needed to serve: a majority decides)"
+        self._state.trouble(_TROUBLE, text + remark)
+
+    def _log(self, level: LogLevel, text: str) -> None:
+        """Log a problem that may repeat with every attempt. The same text is logged once per LOG_AGAIN_S."""
+        kind = text.partition(" ")[0]
+        logged, again_s = self._logged.get(kind, ("", 0.0))
+        if text != logged or self._state.now_s >= again_s:
+            self._logged[kind] = (text, self._state.now_s + LOG_AGAIN_S)
+            self._state.log(level, text)

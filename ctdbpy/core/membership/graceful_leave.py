@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The end of an orderly shutdown: the other nodes fetch what only this node's clients have changed.
+
+A volatile record is on the node that changed it last. If that node just ended, the others would go on with
+older copies, as after a crash. So it becomes inactive first, as by `ctdb stop`. The recovery that follows
+also fetches its copies (`leader.left_copies`). That costs no further recovery: the end of a member needs one
+in any case.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ctdbpy.core.effects import LogLevel, Unlisten
+from ctdbpy.core.membership.flags import Flags
+from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.state import NOBODY, State
+from ctdbpy.errors import ProtocolError
+from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag, RecoveryMode
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.srvids import SRVID_RECONFIGURE
+from ctdbpy.wire.structures import VnnMap
+
+#: The longest wait for the others. An election and a recovery usually take a tenth of it.
+LIMIT_S: Final = 3.0
+#: How often to look whether another node is still active.
+LOOK_S: Final = 0.2
+_ASKED: Final = (Control.GETVNNMAP, Control.GET_RECMODE)
+
+
+class Farewell:
+    """Takes this node out of the cluster before it ends."""
+
+    def __init__(self, state: State, runner: Runner, routing: Routing, flags: Flags) -> None:
+        self._state = state
+        self._runner = runner
+        self._routing = routing
+        self._flags = flags
+        self._recovered: Promise[None] = Promise()
+        self._was_told = False
+
+    async def say(self) -> None:
+        """Become inactive, and wait until the others have recovered without this node."""
+        state = self._state
+        if state.is_inactive or state.generation == INVALID_GENERATION or not self._has_successors():
+            return
+        if state.own.is_remote and state.is_recovering and state.membership.map_is_new:
+            # The leader is still taking this node in. It has no records, and no recovery would follow.
+            return
+        until_s = state.now_s + LIMIT_S
+        state.listen(SRVID_RECONFIGURE, self._heard)
+        self._flags.change_own(NodeFlag.STOPPED, NodeFlag(0), "it shuts down")
+        try:
+            while self._has_successors():
+                if state.now_s >= until_s:
+                    text = f"the others did not recover within {LIMIT_S:g} s"
+                    state.log(LogLevel.WARNING, f"what clients changed here last may be lost: {text}")
+                    return
+                await self._runner.limit(self._recovered, LOOK_S, None)
+                if self._recovered.done and await self._is_left_out():
+                    return
+        finally:
+            state.unlisten(SRVID_RECONFIGURE)
+            state.emit(Unlisten(SRVID_RECONFIGURE))
+
+    def _has_successors(self) -> bool:
+        return any(node.is_active for node in self._state.main_others())
+
+    def _heard(self, _pnn: int, _data: bytes) -> None:
+        self._was_told = True
+        self._recovered.resolve(None)
+
+    async def _is_left_out(self) -> bool:
+        """True if a recovery without this node is done. An earlier one may have ended last."""
+        self._recovered = Promise()
+        if self._state.own.is_remote:
+            # It is in no map. The leader fetches its records before each recovery.
+            return self._was_told
+        if self._state.leader in (NOBODY, self._state.pnn):
+            return False
+        # The leader has the new map before it fetches any record. So it must also have left recovery mode.
+        asked = [self._routing.call(self._state.leader, each, timeout_s=LOOK_S) for each in _ASKED]
+        reply, recmode = [await answer for answer in asked]
+        if recmode.status != RecoveryMode.NORMAL:
+            return False
+        try:
+            return reply.is_good and self._state.pnn not in VnnMap.unpack(reply.data).map
+        except ProtocolError:
+            return False

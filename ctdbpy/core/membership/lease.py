@@ -1,0 +1,362 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Whether this node may serve, and how it suspends itself when it may not.
+
+To serve, a node needs a leader that it can reach, and confirmations ("leases") of other nodes that they hear
+it. If it loses either, it suspends itself at once: it freezes every database and keeps the records. Only a
+recovery by a leader with a quorum ends the suspension.
+
+Source: docs/membership.md; docs/decisions/005.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ctdbpy.core.deadlines import earliest
+from ctdbpy.core.effects import Exit, LogLevel, UpdateGuard
+from ctdbpy.core.inputs import PeerState
+from ctdbpy.core.model.roles import SERVICE_TRANSITIONS, Service
+from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.state import LEAVING, NOBODY, Freeze, Peer, State
+from ctdbpy.wire.constants import RunState
+from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
+
+#: A suspended node ends its daemon if databases are not frozen after this time. Freezing needs all record
+#: locks, and local programs hold those only for moments.
+FROZEN_WITHIN_S: Final = 2.0
+#: How long a node in a recovery may take to get its lease.
+PATIENCE_S: Final = 0.3
+#: Exit code if databases cannot be frozen. The service manager restarts the daemon, which then gets its
+#: databases from the other nodes.
+EXIT_NOT_STILL: Final = 75
+#: Reason until the guard says which nodes do not confirm. The log line waits `_WORDS_WITHIN_S` for it.
+_NO_LEASE: Final = "no lease: too few nodes have confirmed in time that they hear this one"
+_WORDS_WITHIN_S: Final = 0.05
+
+
+class ServeLease:
+    """This node's right to serve. It keeps `state.lease`."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._told: UpdateGuard | None = None
+        #: The facts from which `_told` was made.
+        self._facts: tuple[object, ...] = ()
+        self._leaderless_s: float | None = None
+        self._frozen_by_s: float | None = None
+        #: When a suspension is logged at the latest, even if the guard has not said why.
+        self._say_by_s: float | None = None
+        self._change: Promise[None] = Promise()
+        #: Stopped or banned nodes with databases that are not frozen yet: since when the recovery waits for
+        #: each node.
+        self._leaving_s: dict[int, float] = {}
+
+    # -- what the guard says ----------------------------------------------------------------------
+
+    def lease_lost(self, text: str) -> None:
+        """Suspend: others may go on without this node. `text` is "" if the guard has not said yet why."""
+        state = self._state
+        state.lease.is_held = False
+        if not state.policy.uses_leases:
+            return
+        if text and state.own.is_remote:
+            text = "no leader of the main site has renewed it in time"
+        if text and state.lease.suspended == _NO_LEASE:
+            state.lease.suspended = f"no lease: {text}"
+            if state.recovery_wanted == _NO_LEASE:
+                state.recovery_wanted = state.lease.suspended
+        else:
+            self.suspend(f"no lease: {text}" if text else _NO_LEASE)
+        if text:
+            self._say_why()
+
+    def lease_held(self) -> None:
+        """Enough other nodes confirm that they hear this one."""
+        self._state.lease.is_held = True
+        self.seen()
+
+    def paused(self, seconds: float) -> None:
+        """This host was paused. After `State.silence_s` the others have given it up, whatever the quorum."""
+        text = f"this host was paused for {seconds:.2f} s"
+        if seconds < self._state.silence_s:
+            self._state.log(LogLevel.NOTICE, text)
+        else:
+            self._state.lease.presumed_dead = text
+            self._state.lease.last_pause_s = self._state.now_s
+            self.suspend(text)
+
+    def addresses_silenced(self, dropped: str) -> None:
+        """The host has silenced the public addresses by itself. dropped: why it has removed them, or ""."""
+        lease = self._state.lease
+        lease.presumed_dead = lease.presumed_dead or "the lease on them has ended"
+        lease.left_out = dropped or lease.left_out
+        self.suspend(_NO_LEASE)
+
+    # -- suspension ---------------------------------------------------------------------------------
+
+    def suspend(self, reason: str) -> None:
+        """Freeze all databases until the next recovery.
+
+        A node that is suspended already keeps its first reason.
+        """
+        state = self._state
+        if state.is_inactive:
+            return
+        # Other nodes may now recover without this one. A node that still starts may have copies, too.
+        state.membership.distrust()
+        if state.lease.service is Service.STARTING and not state.own.is_remote:
+            return
+        if not self._serves_nothing():
+            # Needed again if a recovery thawed databases and then failed.
+            state.lease.suspensions += 1
+            self._frozen_by_s = state.now_s + FROZEN_WITHIN_S
+        if state.lease.service is Service.SUSPENDED:
+            if any(each.freeze in (Freeze.THAWED, Freeze.THAWING) for each in state.databases.values()):
+                # A recovery has thawed databases and is about to end. Ask for another one, or this node would
+                # serve without a lease.
+                state.want_recovery(reason)
+            return
+        self._enter(Service.SUSPENDED, reason)
+        self._say_by_s = state.now_s + _WORDS_WITHIN_S
+        if reason != _NO_LEASE:
+            self._say_why()
+        state.want_recovery(reason)
+
+    def _enter(self, service: Service, reason: str = "") -> None:
+        lease = self._state.lease
+        assert service in SERVICE_TRANSITIONS[lease.service], f"{lease.service} cannot become {service}"
+        lease.service, lease.suspended = service, reason
+
+    def _say_why(self) -> None:
+        if self._say_by_s is not None and self._state.lease.suspended:
+            text = f"suspended until the next recovery, databases are frozen: {self._state.lease.suspended}"
+            # A node that shuts down gives up serving anyway.
+            is_ending = self._state.runstate is RunState.SHUTDOWN
+            self._state.log(LogLevel.INFO if is_ending else LogLevel.WARNING, text)
+        self._say_by_s = None
+
+    def leader_unreachable(self, pnn: int, reason: str) -> None:
+        """The link to a node broke. If it was the leader, suspend: it will recover without this node."""
+        if pnn == self._state.leader and self._state.policy.uses_leases:
+            self.suspend(f"leader {pnn} cannot be reached: {reason}")
+
+    def obstacle(self) -> str:
+        """Why this node must not serve now, "" if it may."""
+        state = self._state
+        if not state.policy.uses_leases:
+            return ""
+        if not state.lease.is_held:
+            return "too few nodes confirm that they hear this one"
+        if state.leader == NOBODY:
+            return "no node leads"
+        if state.leader != state.pnn and not state.nodes[state.leader].is_connected:
+            return f"leader {state.leader} cannot be reached"
+        return ""
+
+    async def lasting_obstacle(self, runner: Runner) -> str:
+        """Wait up to `PATIENCE_S` for a lease. Returns why this node still may not serve, or "".
+
+        A node that has just returned gets its leases within that time. The wait ends with the leader, because
+        the next one's recovery would have to wait for it.
+        """
+        state, leader = self._state, self._state.leader
+        until_s = state.now_s + PATIENCE_S + state.sites.extra_s.get(leader, 0.0)
+        while (obstacle := self.obstacle()) and state.now_s < until_s and leader in (state.leader, NOBODY):
+            await runner.limit(self.sight_changes(), until_s - state.now_s, None)
+        return obstacle
+
+    def recovered(self) -> None:
+        """A recovery that included this node has ended: it may serve again."""
+        state = self._state
+        self._say_why()
+        if state.lease.suspended:
+            state.log(LogLevel.NOTICE, f"serves again after it was suspended: {state.lease.suspended}")
+        self._enter(Service.MEMBER)
+        state.lease.presumed_dead = state.lease.left_out = ""
+        participants = state.membership.participants
+        state.membership.end_map(state.generation, participants | {*state.active(), *state.lmasters})
+
+    # -- leader and guard -----------------------------------------------------------------------------
+
+    def settle(self) -> None:
+        """Send changed facts to the guard, and note since when no node has led."""
+        state = self._state
+        if state.leader != NOBODY or not state.policy.uses_leases or state.lease.suspended:
+            self._leaderless_s = None
+        elif self._leaderless_s is None:
+            self._leaderless_s = state.now_s + state.silence_s
+            if state.policy.lock_decides and (rival := state.absent_rival()) is not None:
+                # That node has not heard this one for some time, so it would not wait for its lease to end.
+                self.suspend(f"no node leads, and node {rival}, which cannot be reached, may lead next")
+        is_still = self._serves_nothing()
+        far = self._far() if state.sites.extra_s else ()
+        # The core calls this after each step. Comparing facts is quicker than making the guard's order.
+        # `facts` must hold every input of that order. Otherwise the guard misses a change.
+        facts = (
+            *(state.leader, state.lock.is_stalled, state.policy, state.generation, state.capabilities),
+            *(state.linked, state.is_inactive, state.sites.remote, is_still, far),
+            *state.membership.excluded_since_s,
+        )
+        if facts == self._facts:
+            return
+        self._facts = facts
+        self.seen()
+        leased = self._leased()
+        told = UpdateGuard(
+            needed=self._needed(leased),
+            leader=state.leader if state.policy.uses_leases and state.is_led else NOBODY,
+            linked=leased,
+            still=is_still,
+            generation=state.generation,
+            keeps=state.keeps_addresses,
+            far=far,
+        )
+        if told != self._told:
+            self._told = told
+            if not told.needed and told.leader == NOBODY:
+                state.lease.is_held = True
+            state.emit(told)
+
+    def _far(self) -> tuple[tuple[int, int, bool], ...]:
+        sites = self._state.sites
+        return tuple((pnn, round(1000 * each), pnn in sites.leased) for pnn, each in sites.extra_s.items())
+
+    def _needed(self, leased: tuple[int, ...]) -> int:
+        """How many other nodes have to confirm that they hear this one."""
+        state, remote = self._state, self._state.sites.remote
+        return state.policy.confirmations_needed(
+            [pnn for pnn in leased if pnn not in remote],
+            len(state.linked - remote),
+            has_leader=state.leader != NOBODY and not state.lock.is_stalled,
+        )
+
+    def _leased(self) -> tuple[int, ...]:
+        """Nodes to which the guard confirms that it hears them: connected ones that the map does not omit."""
+        state = self._state
+        leader = state.peer(state.leader)
+        if state.is_inactive and leader is not None and leader.is_connected:
+            # A stopped or banned node confirms only its leader.
+            return () if state.is_leader else (leader.pnn,)
+        return tuple(
+            node.pnn
+            for node in state.others()
+            if node.pnn in state.linked and node.pnn not in state.membership.excluded_since_s
+        )
+
+    # -- nodes outside a new map --------------------------------------------------------------------
+
+    def leave_out(self, members: set[int]) -> float:
+        """Stop confirming leases to all but the new members; returns the seconds until the last one ends.
+
+        Every member does so before it accepts the map, so no other node keeps a majority. Stopped
+        and banned nodes still get confirmations, because they count as witnesses. The recovery waits as long
+        for them to freeze their databases.
+        """
+        state = self._state
+        if not state.policy.uses_leases or state.own.is_remote:
+            return 0.0
+        # Also without a link: such a node may still have a lease, and databases that are not frozen.
+        leaving = [node.pnn for node in state.main_others() if node.flags & LEAVING]
+        self._leaving_s = {
+            pnn: self._leaving_s.get(pnn, state.now_s)
+            for pnn in leaving
+            if state.hearing.peers.get(pnn) is PeerState.LIVE
+        }
+        out = [
+            node
+            for node in state.main_others()
+            # The leader takes part even if it is in no map and announces no members, as ctdbd.
+            if node.pnn not in members and node.pnn != state.leader and not node.flags & LEAVING
+        ]
+        state.membership.exclude({node.pnn for node in out if node.is_connected}, state.now_s)
+        left_s = [self._lease_left_s(node) for node in out]
+        left_s += [since_s + state.silence_s - state.now_s for since_s in self._leaving_s.values()]
+        return max(left_s, default=0.0)
+
+    def sight_changes(self) -> Promise[None]:
+        """A promise that is done when the leader changes, or the guard reports a change of some node."""
+        if self._change.done:
+            self._change = Promise()
+        return self._change
+
+    def seen(self) -> None:
+        """End the waits for `sight_changes`."""
+        self._change.resolve(None)
+
+    def _lease_left_s(self, node: Peer) -> float:
+        state = self._state
+        if state.hearing.peers.get(node.pnn) is not PeerState.LIVE:
+            # It has no lease: its databases are frozen, it has ended, it was silent for too long, or it has
+            # no guard at all.
+            return 0.0
+        since_s = state.membership.excluded_since_s.get(
+            node.pnn, state.hearing.link_broken_since_s.get(node.pnn, 0.0)
+        )
+        return max(0.0, since_s + state.silence_s - state.now_s)
+
+    def _serves_nothing(self) -> bool:
+        state = self._state
+        if not state.lease.suspended and not state.is_inactive:
+            return False
+        if state.holds_addresses:
+            return False
+        return all(database.is_frozen for database in state.databases.values())
+
+    def _end_unless_frozen(self) -> None:
+        """End the daemon if a database cannot be frozen: local programs could still change it.
+
+        Those programs end with the daemon. A freeze that keeps out all but the holders of some records is
+        enough: these usually wait for another database, which the next recovery gives them.
+        """
+        state = self._state
+        moving = [each.name for each in state.databases.values() if not each.is_closed]
+        if state.lease.suspended and not state.membership.map_is_new and moving:
+            text = f"cannot suspend: {len(moving)} databases are not frozen after {FROZEN_WITHIN_S:g} s"
+            state.log(
+                LogLevel.ERROR,
+                f"{text} ({', '.join(sorted(moving)[:3])} …); see which programs lock their files",
+            )
+            state.emit(Exit(EXIT_NOT_STILL, text))
+
+    def lock_lost(self, reason: str) -> None:
+        """Suspend if the cluster lock is the quorum: its next holder does not wait for this node."""
+        if self._state.policy.lock_decides:
+            self.suspend(f"the cluster lock is lost: {reason}")
+
+    def validate(self) -> None:
+        """Assert that this node serves only as a member, with its leases and a leader."""
+        state, lease = self._state, self._state.lease
+        assert bool(lease.suspended) is (lease.service is Service.SUSPENDED), lease
+        if lease.service is not Service.MEMBER:
+            assert not state.membership.trusted_generations, lease
+        if state.is_recovering:
+            return
+        assert lease.service is Service.MEMBER, lease
+        assert not state.is_inactive
+        assert state.generation in state.membership.trusted_generations
+        assert state.membership.taken_in <= state.membership.may_serve | state.sites.remote
+        if state.policy.uses_leases:
+            assert lease.is_held
+            assert state.leader != NOBODY or self._leaderless_s is not None
+
+    @property
+    def deadline_s(self) -> float | None:
+        """When `wake` has something to do."""
+        return earliest(self._leaderless_s, self._frozen_by_s, self._say_by_s)
+
+    def wake(self, now_s: float) -> None:
+        """Log a suspension that is not logged yet, check that databases are frozen, suspend if no node leads.
+
+        A new leader would not count on a node that has been without a leader for so long.
+        """
+        if self._say_by_s is not None and now_s >= self._say_by_s:
+            self._say_why()
+        if self._frozen_by_s is not None and now_s >= self._frozen_by_s:
+            # If this host was paused, its workers have not had their time yet.
+            was_paused = now_s - self._frozen_by_s > REPORT_INTERVAL_S
+            self._frozen_by_s = now_s + FROZEN_WITHIN_S if was_paused else None
+            if not was_paused:
+                self._end_unless_frozen()
+        if self._leaderless_s is not None and now_s >= self._leaderless_s:
+            self._leaderless_s = None
+            self.suspend("no node leads")

@@ -1,0 +1,273 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Sends controls of clients and procedures to the right nodes, and brings back the answers.
+
+Source: docs/reference 5.7.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ctdbpy.core.effects import LogLevel, ReplyToClient, ReplyToNode, SendControl
+from ctdbpy.core.messaging.requests import OK, Asker, ClientAsker, NodeAsker, OwnAsker, Reply, Request, refuse
+from ctdbpy.core.procedures import Promise
+from ctdbpy.core.state import Client, State
+from ctdbpy.values import immutable
+from ctdbpy.wire.constants import BROADCASTS, CONTROL_TIMED_OUT, CURRENT_NODE, ControlFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.packets import ReplyControl, ReqControl
+
+NOT_CONNECTED: Final = "ctdb_control to disconnected node"
+TIMED_OUT: Final = CONTROL_TIMED_OUT
+DISCONNECTED: Final = "node is disconnected"
+
+# A plain number, because testing an IntFlag takes ten times as long.
+_NOREPLY: Final = int(ControlFlag.NOREPLY)
+_ABOUT_PROCESSES: Final = (Control.PROCESS_EXISTS, Control.CHECK_PID_SRVID)
+
+# Request ids start and wrap as upstream's do, so that network traces of mixed clusters look alike.
+_FIRST_REQID: Final = 0x7FFFFFFF - 200
+_LAST_REQID: Final = 0x7FFFFFFF
+
+
+@immutable
+class _Pending:
+    """A control sent to another node. `answered` is called with the reply."""
+
+    pnn: int
+    opcode: int
+    answered: Callable[[Reply], None]
+    #: Where the answer goes in this node; None if a client sent the control.
+    promise: Promise[Reply] | None
+
+
+class Routing:
+    """All controls that wait for an answer. Those for this node wait in `inbox` until `Node` serves them."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self.inbox: deque[Request] = deque()
+        self._pending: dict[int, _Pending] = {}
+        self._own: dict[int, Promise[Reply]] = {}
+        self._deadlines: list[tuple[float, int]] = []
+        self._last_reqid = _FIRST_REQID
+        self.timeouts = 0
+
+    # -- in -------------------------------------------------------------------------------------
+
+    def client_control(self, client: Client, control: ReqControl) -> None:
+        """A local program has sent a control, for any node."""
+        state = self._state
+        wants_reply = not control.flags & _NOREPLY
+        destnode = state.pnn if control.destnode == CURRENT_NODE else control.destnode
+        asker = ClientAsker(client.client_id, control.reqid) if wants_reply else None
+        client.unanswered += wants_reply
+        if destnode in BROADCASTS:
+            if wants_reply:
+                self.answer(asker, refuse("cannot broadcast a control that wants a reply"))
+                return
+            for pnn in state.members(destnode):
+                self._pass_on(pnn, control, client, None)
+            return
+        self._pass_on(destnode, control, client, asker)
+
+    def node_control(self, pnn: int, control: ReqControl) -> None:
+        """Another node has sent a control to this one."""
+        asker = None if control.flags & _NOREPLY else NodeAsker(pnn, control.reqid)
+        self.inbox.append(Request(control, pnn, None, asker))
+
+    def reply_arrived(self, pnn: int, reply: ReplyControl) -> bool:
+        """Another node has answered. Returns True if nothing in this node is waiting for it now."""
+        pending = self._pending.get(reply.reqid)
+        if pending is None or pending.pnn != pnn:
+            self._state.log(
+                LogLevel.INFO,
+                f"dropped an answer of node {pnn}: too late, or not asked for (reqid {reply.reqid})",
+            )
+            return True
+        del self._pending[reply.reqid]
+        is_awaited = pending.promise is not None and pending.promise.awaited
+        pending.answered(Reply(reply.status, bytes(reply.data), reply.error))
+        return not is_awaited
+
+    def node_gone(self, pnn: int) -> None:
+        """A node cannot be reached any more: fail the controls that it has not answered."""
+        for reqid, pending in list(self._pending.items()):
+            if pending.pnn == pnn:
+                del self._pending[reqid]
+                pending.answered(refuse(DISCONNECTED))
+
+    # -- out ------------------------------------------------------------------------------------
+
+    def call(
+        self,
+        pnn: int,
+        opcode: Control,
+        data: bytes = b"",
+        *,
+        srvid: int = 0,
+        client_id: int = 0,
+        flags: int = 0,
+        timeout_s: float | None = None,
+    ) -> Promise[Reply]:
+        """Send a control to a node, this one included. The promise always gets a reply, if only a failure."""
+        promise: Promise[Reply] = Promise()
+        state = self._state
+        reqid = self._new_reqid()
+        control = self._control(pnn, opcode, data, reqid, srvid, client_id, flags)
+        if pnn == state.pnn:
+            self._own[reqid] = promise
+            self.inbox.append(Request(control, pnn, state.clients.get(client_id), OwnAsker(reqid)))
+        else:
+            self._send(pnn, control, reqid, promise.resolve, timeout_s, promise)
+        return promise
+
+    def tell(
+        self, destnode: int, opcode: Control, data: bytes = b"", *, srvid: int = 0, others_only: bool = False
+    ) -> None:
+        """Send a control that needs no answer, to a node or a broadcast address."""
+        state = self._state
+        for pnn in state.members(destnode):
+            flags = ControlFlag.NOREPLY
+            if pnn != state.pnn:
+                state.emit(SendControl(pnn, 0, opcode, srvid, 0, flags, data))
+            elif not others_only:
+                control = self._control(pnn, opcode, data, 0, srvid, 0, flags)
+                self.inbox.append(Request(control, pnn, None, None))
+
+    def answer(self, asker: Asker, reply: Reply) -> None:
+        """Deliver the answer to a control."""
+        match asker:
+            case ClientAsker(client_id, reqid):
+                if client := self._state.clients.get(client_id):
+                    client.unanswered -= 1
+                    self._state.emit(ReplyToClient(client_id, reqid, reply.status, reply.data, reply.error))
+            case NodeAsker(pnn, reqid):
+                self._state.emit(ReplyToNode(pnn, reqid, reply.status, reply.data, reply.error))
+            case OwnAsker(reqid):
+                promise = self._own.pop(reqid, None)
+                if promise is not None:
+                    promise.resolve(reply)
+            case None:
+                pass
+
+    # -- time -----------------------------------------------------------------------------------
+
+    @property
+    def deadline_s(self) -> float | None:
+        """When the first unanswered control times out."""
+        while self._deadlines and self._deadlines[0][1] not in self._pending:
+            heapq.heappop(self._deadlines)
+        return self._deadlines[0][0] if self._deadlines else None
+
+    def wake(self, now_s: float) -> None:
+        """Fail the controls that have timed out."""
+        while self._deadlines and self._deadlines[0][0] <= now_s:
+            pending = self._pending.pop(heapq.heappop(self._deadlines)[1], None)
+            if pending is not None:
+                self.timeouts += 1
+                self._state.log(
+                    LogLevel.WARNING, f"node {pending.pnn} did not answer control {pending.opcode} in time"
+                )
+                pending.answered(refuse(TIMED_OUT))
+
+    @property
+    def outstanding(self) -> int:
+        """The number of controls that other nodes have not answered yet."""
+        return len(self._pending)
+
+    # -- in detail ------------------------------------------------------------------------------
+
+    def _pass_on(self, pnn: int, control: ReqControl, client: Client, asker: Asker) -> None:
+        state = self._state
+        if pnn == state.pnn:
+            self.inbox.append(Request(control, pnn, client, asker))
+        elif asker is None:
+            peer = state.peer(pnn)
+            if peer is not None and peer.is_connected:
+                state.emit(
+                    SendControl(
+                        pnn,
+                        0,
+                        control.opcode,
+                        control.srvid,
+                        client.client_id,
+                        control.flags,
+                        bytes(control.data),
+                    )
+                )
+        else:
+            reqid = self._new_reqid()
+            forwarded = self._control(
+                pnn,
+                control.opcode,
+                bytes(control.data),
+                reqid,
+                control.srvid,
+                client.client_id,
+                control.flags,
+            )
+            answered = partial(self._pass_back, pnn, control.opcode, asker)
+            self._send(pnn, forwarded, reqid, answered, None, None)
+
+    def _pass_back(self, pnn: int, opcode: int, asker: Asker, reply: Reply) -> None:
+        """Give a client the answer of another node.
+
+        After any error, smbd takes a process for dead and removes its locks. A broken link between sites does
+        not stop both ends at once. So processes there count as alive until the leader goes on without them.
+        """
+        state = self._state
+        if opcode in _ABOUT_PROCESSES and reply.error in (NOT_CONNECTED, DISCONNECTED):
+            is_behind_line = state.own.is_remote and pnn in state.membership.taken_in
+            if is_behind_line or pnn in state.sites.members:
+                reply = OK
+        self.answer(asker, reply)
+
+    def _send(
+        self,
+        pnn: int,
+        control: ReqControl,
+        reqid: int,
+        answered: Callable[[Reply], None],
+        timeout_s: float | None,
+        promise: Promise[Reply] | None,
+    ) -> None:
+        state = self._state
+        peer = state.peer(pnn)
+        if peer is None or not peer.is_connected:
+            answered(refuse(NOT_CONNECTED))
+            return
+        limit_s = state.tunables.control_timeout if timeout_s is None else timeout_s
+        self._pending[reqid] = _Pending(pnn, control.opcode, answered, promise)
+        heapq.heappush(self._deadlines, (state.now_s + limit_s, reqid))
+        state.emit(
+            SendControl(
+                pnn, reqid, control.opcode, control.srvid, control.client_id, control.flags, control.data
+            )
+        )
+
+    def _control(
+        self, pnn: int, opcode: int, data: bytes, reqid: int, srvid: int, client_id: int, flags: int
+    ) -> ReqControl:
+        state = self._state
+        return ReqControl(
+            generation=state.generation,
+            destnode=pnn,
+            srcnode=state.pnn,
+            reqid=reqid,
+            opcode=opcode,
+            srvid=srvid,
+            client_id=client_id,
+            flags=flags,
+            data=data,
+        )
+
+    def _new_reqid(self) -> int:
+        while True:
+            self._last_reqid = 1 if self._last_reqid >= _LAST_REQID else self._last_reqid + 1
+            if self._last_reqid not in self._pending and self._last_reqid not in self._own:
+                return self._last_reqid

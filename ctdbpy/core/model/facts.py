@@ -1,0 +1,196 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Groups of facts in `State`. Each group is changed in one place, and other components only read it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from ctdbpy.core.inputs import DiskSight, DiskState, PeerState
+from ctdbpy.core.model.roles import Service
+from ctdbpy.wire.constants import INVALID_GENERATION
+from ctdbpy.wire.mtu import MtuFault
+from ctdbpy.wire.structures import VnnMap
+
+
+@dataclass(slots=True)
+class Lease:
+    """This node's permission to serve. `membership.serve_lease` changes it."""
+
+    service: Service = Service.STARTING
+    #: Enough nodes confirm that they hear this one (`inputs.LeaseHeld`), or none has to.
+    is_held: bool = False
+    #: Why this node is suspended, "" if it is not.
+    suspended: str = ""
+    #: Counter: increased when this node is suspended, and its databases have to be frozen.
+    suspensions: int = 0
+    #: Why others may have taken over this node's addresses, "" if they have not. A recovery clears it.
+    presumed_dead: str = ""
+    #: Why the sessions of a silent node cannot go on, "" if they may. A recovery clears it.
+    left_out: str = ""
+    #: When this host was last found to have been paused for longer than a lease lasts.
+    last_pause_s: float = 0.0
+
+
+@dataclass(slots=True)
+class Hearing:
+    """What the guard and the links say about the other nodes. `membership.links` changes it."""
+
+    #: By pnn: how the guard sees each other node. Nodes that it never heard are missing.
+    peers: dict[int, PeerState] = field(default_factory=dict)
+    #: Nodes whose UDP heartbeats are blocked, so that heartbeats come only over the node link.
+    blocked: set[int] = field(default_factory=set)
+    #: By pnn: nodes that have no link to this one because large packets are lost.
+    mtu_faults: dict[int, MtuFault] = field(default_factory=dict)
+    #: These nodes outnumber this one and those that it has links to, so the fault is on this side.
+    has_wrong_mtu: bool = False
+    #: By pnn: since when the guard has heard its heartbeats without a break.
+    since_s: dict[int, float] = field(default_factory=dict)
+    #: By pnn: since when its link has been broken. This node has not confirmed its lease since then.
+    link_broken_since_s: dict[int, float] = field(default_factory=dict)
+    #: This node has had a link to another one: other nodes may have copies of its records, or own them.
+    was_ever_linked: bool = False
+    #: From `failover.addresses`: False if this node has public addresses, and all their interfaces are down.
+    reaches_clients: bool = True
+
+
+@dataclass(slots=True)
+class SiteFacts:
+    """Facts of a cluster over several sites. All fields are empty in a cluster without sites."""
+
+    #: The main site, and the nodes that are not there. They follow from the files and the agreement.
+    main: str = ""
+    remote: frozenset[int] = frozenset()
+    #: Remote nodes that take part in the present generation.
+    members: frozenset[int] = frozenset()
+    #: A generation, and the nodes that were shut out of it. Their volatile copies of it do not count.
+    shut_out: tuple[int, frozenset[int]] = (INVALID_GENERATION, frozenset())
+    #: By pnn, from `membership.distances`: the round trip, and how much longer than other nodes that node may
+    #: be silent at most.
+    round_trip_s: dict[int, float] = field(default_factory=dict)
+    extra_s: dict[int, float] = field(default_factory=dict)
+    #: On the leader, from `leader.remote_nodes`: remote nodes that get leases. By pnn: when the last lease
+    #: ends that this leader has given, and the last from an earlier leader or for a longer round trip.
+    leased: set[int] = field(default_factory=set)
+    leased_until_s: dict[int, float] = field(default_factory=dict)
+    inherited_until_s: dict[int, float] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class LockFacts:
+    """What this node sees of the cluster lock: see `wire.profiles`. `leader` changes it."""
+
+    view: str = ""
+    #: Why that cannot be the lock of the other nodes, "" if it can.
+    doubt: str = ""
+    #: The file system of the lock file, if no other host can see that file system.
+    disk: str = ""
+    #: Such a file system, on which two nodes have seen one and the same lock: they run on one host.
+    shared_disk: str = ""
+    #: The last attempt or check has failed. It is no failure if the lock is held elsewhere, or hangs.
+    fails: bool = False
+    #: This node wants the lock, and its last attempt has found it held elsewhere.
+    is_contended: bool = False
+    #: This node holds the lock, but its file system does not answer, and may have released it.
+    is_stalled: bool = False
+
+    @property
+    def is_shown_shared(self) -> bool:
+        """False if the lock lies on a disk of this host, and no other node has been seen to use it."""
+        return self.disk in ("", self.shared_disk)
+
+
+@dataclass(slots=True)
+class Disk:
+    """What the disk heartbeat says. `fencing.shared_disk` changes it."""
+
+    #: This node's way to the shared disk. None: there is no disk heartbeat, or nothing is known yet.
+    state: DiskState | None = None
+    #: Why this node gives up its addresses: it alone has lost the disk. "" if that is not so.
+    lost: str = ""
+    #: By pnn: what other nodes write to the disk.
+    peers: dict[int, DiskSight] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class Membership:
+    """Which nodes take part, as recoveries decided. Only `announced` changes without a method here."""
+
+    #: Generations whose copies this node knows to be current. Empty after a suspension, because others
+    #: may have recovered without this node.
+    trusted_generations: set[int] = field(default_factory=set)
+    #: Generation of the last map that this node was given, even if it had to drop that map since.
+    last_generation: int = INVALID_GENERATION
+    #: The recovery under way has set its map, which says which nodes take part.
+    map_is_new: bool = False
+    #: Nodes that may serve: those of the current map, and of maps that recoveries have set since.
+    may_serve: set[int] = field(default_factory=set)
+    #: Nodes that were active when the newest map was set, including those that connected too late for it.
+    participants: set[int] = field(default_factory=set)
+    #: Nodes that the leader recovers with the newest map: its lmasters, and those without that role.
+    members: set[int] = field(default_factory=set)
+    #: By leader: the generation and the members that it has announced last (`membership.members`).
+    announced: dict[int, VnnMap] = field(default_factory=dict)
+    #: Nodes that took part in the last recovery together with this one. All others have to join.
+    taken_in: set[int] = field(default_factory=set)
+    #: Connected nodes that the map leaves out, and since when. Their leases are not confirmed either.
+    excluded_since_s: dict[int, float] = field(default_factory=dict)
+
+    def note_leader(self, pnn: int) -> None:
+        """Until this node gets its first map, its leader is the only node that it knows to serve."""
+        if self.last_generation == INVALID_GENERATION:
+            self.may_serve = {pnn}
+
+    def begin_recovery(self, serving: set[int]) -> None:
+        """This node leads a recovery, and has found out which nodes may serve until it ends."""
+        self.may_serve = serving
+
+    def begin_map(self, generation: int, members: set[int], active: Iterable[int] = ()) -> None:
+        """A recovery has set a map. Until its end, the nodes of the map before may serve, too."""
+        self.members = members
+        self.participants = members.union(active)
+        self.may_serve |= self.participants
+        if self.trusted_generations:
+            self.trusted_generations.add(generation)
+        self.map_is_new = True
+
+    def drop_map(self) -> None:
+        """The recovery that set the newest map has ended, or another one begins."""
+        self.map_is_new = False
+
+    def end_map(self, generation: int, serving: set[int]) -> None:
+        """A recovery has ended on this node: only the nodes of its map may serve now."""
+        self.trusted_generations = {generation}
+        self.may_serve = serving
+        self.taken_in = set(self.members)
+
+    def admit(self, pnns: Iterable[int]) -> None:
+        """These remote nodes may serve, too."""
+        for pnn in pnns:
+            self.may_serve.add(pnn)
+            self.excluded_since_s.pop(pnn, None)
+
+    def dismiss(self, pnns: Iterable[int]) -> None:
+        """These remote nodes have certainly stopped."""
+        self.may_serve.difference_update(pnns)
+
+    def distrust(self) -> None:
+        """Other nodes may have recovered without this node: no copy here counts as current."""
+        self.trusted_generations.clear()
+
+    def exclude(self, pnns: Iterable[int], now_s: float) -> None:
+        """The map leaves out exactly these connected nodes. Without any: the next leader may take in all."""
+        self.excluded_since_s = {pnn: self.excluded_since_s.get(pnn, now_s) for pnn in pnns}
+
+
+@dataclass(slots=True)
+class StorageFacts:
+    """What the storage driver has found. `fencing.storage` changes it."""
+
+    #: The IP addresses by which the file system knows this host, and by pnn those of the other nodes.
+    addresses: tuple[str, ...] = ()
+    peers: dict[int, tuple[str, ...]] = field(default_factory=dict)
+    #: Why this node cannot use the file system, "" if it can.
+    fault: str = ""
+    #: Why the file system will delay a failover, "" if no reason is known.
+    cost: str = ""

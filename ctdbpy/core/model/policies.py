@@ -1,0 +1,137 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What a node needs in order to lead and to serve: one policy for each quorum, and one for remote sites.
+
+The rest of the core asks `state.policy`, and does not test for the kind of quorum.
+
+Source: docs/membership.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from ctdbpy.core.model.facts import Hearing, Lease, LockFacts
+from ctdbpy.core.quorum import Agreement, Quorum
+
+
+@dataclass(frozen=True)
+class Policy:
+    """The rules for node `pnn` under one agreement. The defaults are those of a majority.
+
+    has_lock: its configuration names a cluster lock.
+    """
+
+    agreement: Agreement
+    pnn: int
+    has_lock: bool
+
+    #: The node takes part in elections.
+    votes = True
+    #: Whichever node takes the cluster lock may go on without the others.
+    lock_decides = False
+
+    @property
+    def uses_leases(self) -> bool:
+        """True if a node serves only while others confirm that they hear it, and may be fenced otherwise."""
+        return self.agreement.quorum is not Quorum.NONE
+
+    @property
+    def leases_from_majority(self) -> bool:
+        """True if every node that serves, the leader too, has leases from a majority."""
+        return False
+
+    @property
+    def needs_lock(self) -> bool:
+        """True if a node leads only while it holds the cluster lock."""
+        return self.has_lock
+
+    def is_elected_by(self, voters: Collection[int]) -> bool:
+        """Whether the best claim among these nodes wins an election."""
+        return self.agreement.is_met_by(voters)
+
+    def confirmations_needed(self, confirming: Collection[int], linked: int, *, has_leader: bool) -> int:
+        """How many nodes have to confirm that they hear this one, beside its leader.
+
+        confirming: the nodes of the main site whose confirmations count. linked: how many have a link.
+        has_leader: a node leads, and can show that it holds the lock if it needs that.
+        """
+        return self.agreement.others_needed(self.pnn, confirming)
+
+    def obstacle_to_leading(
+        self, lease: Lease, lock: LockFacts, hearing: Hearing, *, is_cut_off: bool
+    ) -> str:
+        """Why this node must not lead, "" if it may.
+
+        is_cut_off: the main site has other nodes, and this one has no link to any of them.
+        """
+        if not self.agreement.may_lead(self.pnn):
+            return "it does not count for the quorum yet"
+        if hearing.has_wrong_mtu:
+            return "large packets between it and most other nodes are lost (wrong MTU)"
+        if self.agreement.needs_majority and not lease.is_held:
+            return NO_MAJORITY
+        return ""
+
+
+#: The one obstacle that usually passes within moments, so that an election waits for the node.
+NO_MAJORITY = "no majority confirms that it hears this node"
+
+
+class NoQuorum(Policy):
+    """Any node may lead and serve, as with ctdbd."""
+
+
+class Majority(Policy):
+    """A node needs more than half of the nodes, but no lock that hangs or is held elsewhere."""
+
+    @property
+    def leases_from_majority(self) -> bool:
+        return True
+
+    @property
+    def needs_lock(self) -> bool:
+        # Nodes that have never agreed on a quorum cannot know whether the lock's holder uses the same one.
+        return self.has_lock and not self.agreement.number
+
+
+class Lock(Policy):
+    """The holder of the cluster lock leads. During a change of the quorum it may need a majority, too."""
+
+    lock_decides = True
+
+    def confirmations_needed(self, confirming: Collection[int], linked: int, *, has_leader: bool) -> int:
+        # Without a leader any node may take the lock next, and would go on without those it does not hear.
+        return max(self.agreement.others_needed(self.pnn, confirming), 0 if has_leader else linked)
+
+    def obstacle_to_leading(
+        self, lease: Lease, lock: LockFacts, hearing: Hearing, *, is_cut_off: bool
+    ) -> str:
+        if not self.has_lock:
+            return "the cluster lock decides, and this node's configuration names none"
+        if is_cut_off and not lock.is_shown_shared:
+            return "no other node can be reached, and its cluster lock lies on a disk of this host"
+        if is_cut_off and not hearing.reaches_clients:
+            return "it reaches neither other nodes nor clients"
+        return super().obstacle_to_leading(lease, lock, hearing, is_cut_off=is_cut_off)
+
+
+class RemoteSite(Policy):
+    """A node at a remote site never leads. Only its leader gives it a lease."""
+
+    votes = False
+
+    def confirmations_needed(self, confirming: Collection[int], linked: int, *, has_leader: bool) -> int:
+        # No other node confirms a remote one, so without a leader 1 is never reached.
+        return 0 if has_leader else 1
+
+    def obstacle_to_leading(
+        self, lease: Lease, lock: LockFacts, hearing: Hearing, *, is_cut_off: bool
+    ) -> str:
+        return "it is at a remote site"
+
+
+def policy_for(agreement: Agreement, pnn: int, *, has_lock: bool, is_remote: bool) -> Policy:
+    """The policy of a node that follows this agreement."""
+    kinds = {Quorum.NONE: NoQuorum, Quorum.MAJORITY: Majority, Quorum.LOCK: Lock}
+    return (RemoteSite if is_remote else kinds[agreement.quorum])(agreement, pnn, has_lock)

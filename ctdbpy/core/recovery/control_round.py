@@ -1,0 +1,173 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The requests that a recovery sends to nodes. Every node has to answer in time, and without an error."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from types import MappingProxyType
+from typing import Final, TypeVar
+
+from ctdbpy.core.effects import Unlisten
+from ctdbpy.core.messaging.requests import Reply, refuse
+from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, Routing
+from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.state import State
+from ctdbpy.errors import NO_SPACE, READ_ONLY, ProtocolError
+from ctdbpy.wire.codecs import Codec
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.srvids import srvid_of_recovery
+
+N = TypeVar("N")
+#: A control and its data.
+Step = tuple[Control, bytes]
+_GONE: Final = (DISCONNECTED, NOT_CONNECTED)
+#: A node may refuse these because of something that the leader does not know yet. That is not its fault.
+_OF_THE_MOMENT: Final = (Control.SETVNNMAP, Control.SET_RECMODE, Control.DB_THAW)
+
+_NO_LIMITS: Final[Mapping[int, float]] = MappingProxyType({})
+
+
+class Failed(Exception):
+    """A step of a recovery has failed. The recovery has to be repeated.
+
+    pnn: the node that caused it, None if no node did.
+    is_late: that node did not answer in time. Otherwise it answered with an error.
+    is_own_fault: that node will probably fail again.
+    """
+
+    def __init__(
+        self, text: str, pnn: int | None = None, *, is_late: bool = False, is_own_fault: bool = True
+    ) -> None:
+        super().__init__(text)
+        self.pnn = pnn
+        self.is_late = is_late
+        self.is_own_fault = is_own_fault
+        #: All nodes at which the step failed.
+        self.nodes = {pnn}
+        #: The disk of that node takes no more data.
+        self.is_disk = any(words in text.lower() for words in (NO_SPACE, READ_ONLY))
+
+
+class Overtaken(Failed):
+    """Another recovery is needed, so this one is given up. No node is to blame for that."""
+
+
+class ControlRound:
+    """Sends the requests of one recovery, and makes the srvids that only this recovery uses."""
+
+    def __init__(
+        self,
+        state: State,
+        runner: Runner,
+        routing: Routing,
+        generation: int,
+        limits: Mapping[int, float] = _NO_LIMITS,
+        *,
+        side: int = 0,
+    ) -> None:
+        """limits: by pnn, the time limit for one step on that node, if it is shorter than RecoverTimeout.
+
+        side: for requests beside a recovery, a counter that keeps their srvids apart.
+        """
+        self.state = state
+        self.runner = runner
+        self._routing = routing
+        self._limits = limits
+        # Other leaders and other recoveries use other srvids, so their late messages are not received here.
+        self._first_srvid = (state.pnn & 0xFF) << 24 | (generation & 0xFF) << 16
+        self._last_srvid = 0x8000 + side % 0x100 * 0x40 if side else 0
+
+    @property
+    def timeout_s(self) -> float:
+        """Time limit for one step."""
+        return float(self.state.tunables.recover_timeout)
+
+    async def all(
+        self,
+        nodes: Sequence[int],
+        opcode: Control,
+        data: bytes = b"",
+        *,
+        flags: int = 0,
+        is_count: bool = False,
+    ) -> Mapping[int, Reply]:
+        """Send the same request to several nodes, and return their replies. Raises Failed if one is an error.
+
+        is_count: a positive status is a number, not an error.
+        """
+        answers = {pnn: self._call(pnn, opcode, data, flags) for pnn in nodes}
+        replies = {pnn: await answer for pnn, answer in answers.items()}
+        failures: list[Failed] = []
+        for pnn, reply in replies.items():
+            try:
+                if not (is_count and reply.status >= 0):
+                    _check(pnn, opcode, reply)
+            except Failed as failure:
+                failures.append(failure)
+        if failures:
+            failures[0].nodes = {failure.pnn for failure in failures}
+            raise failures[0]
+        return replies
+
+    async def in_order(self, pnn: int, steps: Sequence[Step], *, at_once: bool) -> list[Reply]:
+        """Send several requests that depend on each other to one node. Raises Failed.
+
+        at_once: do not wait for one reply before the next request. This works with nodes that run this
+        program, as they handle requests for one database in order (`Freezes.in_turn`).
+        """
+        replies = []
+        asked = [self._call(pnn, *step) for step in steps] if at_once else []
+        for number, step in enumerate(steps):
+            reply = await (asked[number] if at_once else self._call(pnn, *step))
+            _check(pnn, step[0], reply)
+            replies.append(reply)
+        return replies
+
+    def listen(self, handler: Callable[[int, bytes], None]) -> int:
+        """Receive messages for a new srvid, and return that."""
+        self._last_srvid += 1
+        srvid = srvid_of_recovery(self._first_srvid + self._last_srvid)
+        self.state.listen(srvid, handler)
+        return srvid
+
+    def end(self, srvid: int) -> None:
+        """Stop receiving messages for this srvid."""
+        self.state.unlisten(srvid)
+        self.state.emit(Unlisten(srvid))
+
+    def new_srvid(self) -> int:
+        """A new srvid, on which other nodes will receive messages."""
+        self._last_srvid += 1
+        return srvid_of_recovery(self._first_srvid + self._last_srvid)
+
+    def limit_s(self, pnn: int) -> float:
+        """Time limit for one step on node `pnn`."""
+        return min(self.timeout_s, self._limits.get(pnn, self.timeout_s))
+
+    def _call(self, pnn: int, opcode: Control, data: bytes, flags: int = 0) -> Promise[Reply]:
+        answer = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=self.limit_s(pnn))
+        if pnn == self.state.pnn and opcode is Control.DB_FREEZE:
+            # Controls for this node have no timeout, but a freeze waits for other programs.
+            self.runner.limit(answer, self.timeout_s, refuse(TIMED_OUT))
+        return answer
+
+
+def decode_reply(codec: Codec[N], reply: Reply, what: str, pnn: int) -> N:
+    """Decode the data of a reply; `what` names it in the error text. Raises Failed."""
+    try:
+        return codec.unpack(reply.data)
+    except ProtocolError as error:
+        raise Failed(f"node {pnn} did not report {what}: {error}", pnn) from error
+
+
+def _check(pnn: int, opcode: Control, reply: Reply) -> None:
+    if not reply.is_good:
+        text = f"{opcode.name} on node {pnn}: {reply.error or f'status {reply.status}'}"
+        # A node that has disconnected is not to blame; the next recovery leaves it out.
+        is_late = reply.error == TIMED_OUT
+        raise Failed(
+            text,
+            None if reply.error in _GONE else pnn,
+            is_late=is_late,
+            is_own_fault=is_late or opcode not in _OF_THE_MOMENT,
+        )

@@ -1,0 +1,292 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The recovery of one database: freeze it on all nodes, merge their copies, store the result there, thaw.
+
+If a step fails on any node, the whole recovery is repeated. Each node keeps its old records until COMMIT, so
+nothing is lost if a node dies before.
+
+Of a volatile database, only copies of the latest generation count. So a node brings no stale records back if
+others recovered without it. If a recovery fails after some nodes have committed, their copies are the ones
+that count in the next.
+
+Of any other database, one copy counts: see `sources`.
+
+Many of Samba's volatile databases are empty on all nodes. These only get the new generation.
+
+Source: docs/reference 7.10.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Final
+
+from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.jobs import Jobs
+from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.procedures import Runner
+from ctdbpy.core.records.ancestry import continued, is_empty, knows_replacements
+from ctdbpy.core.records.histories import Histories
+from ctdbpy.core.recovery.control_round import ControlRound, Failed, Step, decode_reply
+from ctdbpy.core.recovery.generations import is_later, latest
+from ctdbpy.core.recovery.pulls import MergedRecords, Pull
+from ctdbpy.core.recovery.remote_copies import Fetched
+from ctdbpy.core.recovery.sources import Sources, has_histories
+from ctdbpy.core.state import State
+from ctdbpy.values import immutable
+from ctdbpy.wire.codecs import U32, Str0
+from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, DbFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.histories import Content, Copy, DbHistory
+from ctdbpy.wire.records import EMPTY_COPY
+from ctdbpy.wire.structures import PullDbExt, TransDb
+
+ATTACH = {
+    DbFlag(0): Control.DB_ATTACH,
+    DbFlag.PERSISTENT: Control.DB_ATTACH_PERSISTENT,
+    DbFlag.REPLICATED: Control.DB_ATTACH_REPLICATED,
+}
+KINDS = DbFlag.PERSISTENT | DbFlag.REPLICATED
+
+_NO_LIMITS: Final[Mapping[int, float]] = MappingProxyType({})
+_NO_GENERATIONS: Final[Mapping[int, Mapping[int, int]]] = MappingProxyType({})
+_NO_REMOTE: Final[Mapping[int, Fetched]] = MappingProxyType({})
+_NO_COPIES: Final[Mapping[int, frozenset[int]]] = MappingProxyType({})
+
+
+@immutable
+class DatabaseToRebuild:
+    """A database to rebuild: its kind, and the nodes that have it attached already."""
+
+    db_id: int
+    flags: DbFlag
+    holders: tuple[int, ...]
+
+    @property
+    def is_volatile(self) -> bool:
+        return not self.flags & KINDS
+
+
+class Rebuild(ControlRound):
+    """Rebuilds databases for a new generation on a set of nodes, this one included.
+
+    generations: by node and database, the generation of the copy there. Copies without an entry always count,
+    as C daemons do not report generations. A node with an entry runs this program: it can be sent several
+    requests at once, even if they depend on each other.
+    left: by node, the databases of which its copy counts, as it was when that node was banned or stopped.
+    remote: the copies of remote nodes. These nodes do not get the result; `generations` has them, too.
+    """
+
+    def __init__(
+        self,
+        state: State,
+        runner: Runner,
+        routing: Routing,
+        jobs: Jobs,
+        histories: Histories,
+        nodes: list[int],
+        generation: int,
+        generations: Mapping[int, Mapping[int, int]] = _NO_GENERATIONS,
+        limits: Mapping[int, float] = _NO_LIMITS,
+        left: Mapping[int, frozenset[int]] = _NO_COPIES,
+        remote: Mapping[int, Fetched] = _NO_REMOTE,
+    ) -> None:
+        super().__init__(state, runner, routing, generation, limits)
+        self._jobs = jobs
+        self.sources = Sources(self, routing, histories, nodes)
+        #: For the copy of a banned or stopped node that wins: `limits` has too little time for a whole copy.
+        self._patient = ControlRound(state, runner, routing, generation, side=0xFF)
+        self._nodes = nodes
+        self._others = [pnn for pnn in nodes if pnn != state.pnn]
+        self._generation = generation
+        self._generations = generations
+        self._left = left
+        self._remote = remote
+        #: By remote node and database: the generation of a copy that is not outdated.
+        self.current: dict[int, dict[int, int]] = {}
+        self._told_stale: set[int] = set()
+
+    async def rehearse(self, pnn: int) -> None:
+        """Let a joining node prove that it can work on its databases, while the others still serve.
+
+        A node that does not report generations is not asked. Raises Failed.
+        """
+        trials = []
+        for db_id in self._generations.get(pnn, ()):
+            number, transaction = U32.pack(db_id), TransDb(db_id, self._generation).pack()
+            steps = [
+                (Control.DB_FREEZE, number),
+                (Control.DB_TRANSACTION_START, transaction),
+                (Control.DB_TRANSACTION_CANCEL, number),
+            ]
+            trials.append(self.in_order(pnn, steps, at_once=True))
+        await self.runner.gather("rehearse", trials)
+
+    async def run(self, wanted: DatabaseToRebuild) -> int:
+        """Rebuild one database; returns its number of records. Raises Failed."""
+        number = U32.pack(wanted.db_id)
+        transaction = TransDb(wanted.db_id, self._generation).pack()
+        await self._attach(wanted)
+        frozen = await self.all(self._nodes, Control.DB_FREEZE, number)
+        history: list[Step] = []
+        if wanted.is_volatile:
+            sources = self._fresh(wanted.db_id)
+        else:
+            # Nodes report sequence numbers only inside a transaction.
+            await self.all(self._nodes, Control.DB_TRANSACTION_START, transaction)
+            source, copy = await self._source(wanted.db_id)
+            sources = [source]
+            if has_histories(self.state, source):
+                following = continued(copy, self._generation, copy.content, len(self._nodes))
+                history = [(Control.SET_HISTORY, DbHistory(wanted.db_id, following).pack())]
+        left = [pnn for pnn, db_ids in self._left.items() if wanted.db_id in db_ids]
+        if all(pnn in frozen and frozen[pnn].data == EMPTY_COPY for pnn in (*frozen, *sources, *left)):
+            await self.all(self._nodes, Control.KEEP_EMPTY, transaction)
+            await self.all(self._nodes, Control.DB_THAW, number)
+            return 0
+        table, srvid = self._table(wanted, sources), self.new_srvid()
+        prepared = [self._prepare(pnn, wanted, table, pnn in sources, srvid) for pnn in self._nodes]
+        saved = [self._save(pnn, wanted, table) for pnn in left if pnn not in self._nodes]
+        outside = [self._add_outside(pnn, wanted, table) for pnn in sources if pnn not in self._nodes]
+        told = [self.in_order(pnn, history, at_once=True) for pnn in self.sources.ours if history]
+        await self.runner.gather("prepare", [table.begun(), *prepared, *saved, *outside, *told])
+        count = await table.spread(self._others, srvid)
+        await self._confirm(wanted, count)
+        if all(map(self._is_ours, self._nodes)):
+            last = [(Control.DB_TRANSACTION_COMMIT, transaction), (Control.DB_THAW, number)]
+            await self.runner.gather(
+                "commit", [self.in_order(pnn, last, at_once=True) for pnn in self._nodes]
+            )
+        else:
+            # A thawed node sends calls at once. ctdbd loses those that arrive before its own commit.
+            await self.all(self._nodes, Control.DB_TRANSACTION_COMMIT, transaction)
+            await self.all(self._nodes, Control.DB_THAW, number)
+        return count
+
+    async def _attach(self, wanted: DatabaseToRebuild) -> None:
+        """Have the database attached on every node."""
+        lacking = [pnn for pnn in self._nodes if pnn not in wanted.holders]
+        if not lacking:
+            return
+        holder = wanted.holders[0]
+        reply = (await self.all([holder], Control.GET_DBNAME, U32.pack(wanted.db_id)))[holder]
+        name = decode_reply(Str0, reply, f"the name of database {wanted.db_id:#010x}", holder)
+        opcode = ATTACH[wanted.flags & KINDS]
+        await self.all(lacking, opcode, Str0.pack(name), flags=ControlFlag.ATTACH_RECOVERY)
+
+    async def _source(self, db_id: int) -> tuple[int, Copy]:
+        """The one node whose copy of a persistent or replicated database counts, and that copy."""
+        best, winner = await self.sources.choose(db_id)
+        is_blank = is_empty(winner)
+        for pnn, fetched in self._remote.items():
+            if (copy := fetched.copies.get(db_id)) is None:
+                continue
+            ours, theirs = self._latest(self._nodes, db_id), self._latest([pnn], db_id)
+            is_current = theirs != INVALID_GENERATION and not is_later(ours, theirs)
+            # Its clients may have seen a commit that only a dead leader had stored.
+            if (is_current or is_blank) and copy.number > winner.content.number and pnn in self.state.linked:
+                ahead = Copy(Content(copy.number))
+                if has_histories(self.state, pnn):
+                    ahead = await self.sources.describe(pnn, db_id)
+                if not ahead.history.epochs or knows_replacements(ahead, winner):
+                    best, winner = pnn, ahead
+            if is_current and theirs == self._latest([best], db_id) and copy.number <= winner.content.number:
+                self.current.setdefault(pnn, {})[db_id] = copy.generation
+        return best, winner
+
+    def _latest(self, nodes: list[int], db_id: int) -> int:
+        return latest(self._generations.get(pnn, {}).get(db_id, INVALID_GENERATION) for pnn in nodes)
+
+    async def _add_outside(self, pnn: int, wanted: DatabaseToRebuild, table: MergedRecords) -> None:
+        """Get a remote or inactive node's copy into the table. Only volatile records are here already."""
+        if wanted.is_volatile:
+            for ended in [table.add(pnn, each) for each in self._remote[pnn].buffers[wanted.db_id]]:
+                await table.count(ended, pnn)
+            return
+        pull = Pull(self._patient, table, wanted.db_id, pnn)
+        try:
+            await pull.complete((await self._patient.all([pnn], Control.DB_PULL, pull.request))[pnn])
+        finally:
+            pull.end()
+
+    def _fresh(self, db_id: int) -> list[int]:
+        """Which nodes' copies of a volatile database count: all that are not known to be outdated."""
+        known = {pnn: found[db_id] for pnn, found in self._generations.items() if db_id in found}
+        nodes = self._nodes + [
+            pnn
+            for pnn, fetched in self._remote.items()
+            if known.get(pnn, INVALID_GENERATION) != INVALID_GENERATION and fetched.copies[db_id].number
+        ]
+        last = self._latest(nodes, db_id)
+        state = self.state
+        has_served = state.policy.uses_leases and bool(state.membership.trusted_generations)
+        if has_served and last == INVALID_GENERATION and state.pnn not in known:
+            # The members have served without this database, or have attached it since they were asked.
+            last = state.generation
+        stale = [pnn for pnn in nodes if pnn in known and is_later(last, known[pnn])]
+        for pnn in stale:
+            if pnn not in self._told_stale:
+                self._told_stale.add(pnn)
+                text = f"node {pnn} brings stale copies, for example of database {db_id:#010x}"
+                self.state.log(LogLevel.NOTICE, f"{text}: others recovered without it, so these do not count")
+        return [pnn for pnn in nodes if pnn not in stale]
+
+    def _table(self, wanted: DatabaseToRebuild, sources: list[int]) -> MergedRecords:
+        """The table in which copies are merged. It begins with this node's own copy, if that counts."""
+        database = self.state.databases.get(wanted.db_id)
+        if database is None or not database.is_frozen:
+            raise Failed(f"database {wanted.db_id:#010x} is no longer frozen on this node", self.state.pnn)
+        was_left = wanted.db_id in self._left.get(self.state.pnn, ())
+        with_own = was_left or (self.state.pnn in sources and not database.is_invalid)
+        return MergedRecords(self, self._jobs, database, with_own=with_own)
+
+    async def _prepare(
+        self, pnn: int, wanted: DatabaseToRebuild, table: MergedRecords, counts: bool, srvid: int
+    ) -> None:
+        """Get a node's copy into the table, if it counts, and prepare the node to receive the result."""
+        transaction = TransDb(wanted.db_id, self._generation).pack()
+        steps: list[Step] = [(Control.WIPE_DATABASE, transaction)]
+        if wanted.is_volatile:
+            steps.insert(0, (Control.DB_TRANSACTION_START, transaction))
+        if pnn == self.state.pnn:
+            await self.in_order(pnn, steps, at_once=True)
+            return
+        steps.append((Control.DB_PUSH_START, PullDbExt(wanted.db_id, LMASTER_ANY, srvid).pack()))
+        was_left = wanted.db_id in self._left.get(pnn, ())
+        if not counts and not was_left:
+            await self.in_order(pnn, steps, at_once=self._is_ours(pnn))
+            return
+        pull = Pull(self, table, wanted.db_id, pnn)
+        try:
+            # Pull before the transaction begins: libtdb reads more slowly inside one. A C daemon gets its
+            # requests in the order that its own leaders use.
+            place = 0 if self._is_ours(pnn) else len(steps) - 2
+            steps.insert(place, (Control.PULL_LEFT_COPY if was_left else Control.DB_PULL, pull.request))
+            replies = await self.in_order(pnn, steps, at_once=self._is_ours(pnn))
+            await pull.complete(replies[place])
+        finally:
+            pull.end()
+
+    async def _save(self, pnn: int, wanted: DatabaseToRebuild, table: MergedRecords) -> None:
+        """Get the last changes of a banned or stopped node into the table. Failures are only logged."""
+        pull = Pull(self, table, wanted.db_id, pnn)
+        try:
+            (reply,) = await self.in_order(pnn, [(Control.PULL_LEFT_COPY, pull.request)], at_once=True)
+            await pull.complete(reply)
+        except Failed as failure:
+            text = f"what node {pnn} changed last in database {wanted.db_id:#010x} may be lost: {failure}"
+            self.state.log(LogLevel.WARNING, text)
+        finally:
+            pull.end()
+
+    async def _confirm(self, wanted: DatabaseToRebuild, count: int) -> None:
+        """Check that every node has stored all records that it was sent."""
+        replies = await self.all(self._others, Control.DB_PUSH_CONFIRM, U32.pack(wanted.db_id))
+        for pnn, reply in replies.items():
+            stored = decode_reply(U32, reply, "its number of records", pnn)
+            if stored != count:
+                text = f"DB_PUSH_CONFIRM of {wanted.db_id:#010x} on node {pnn}: {stored} of {count} records"
+                raise Failed(text, pnn)
+
+    def _is_ours(self, pnn: int) -> bool:
+        return pnn == self.state.pnn or pnn in self._generations

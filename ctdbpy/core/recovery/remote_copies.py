@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Stops a remote node before a recovery, and fetches its volatile records, in one round trip."""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+from ctdbpy.core.messaging.requests import Reply
+from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.recovery.control_round import ControlRound, Failed, decode_reply
+from ctdbpy.values import immutable
+from ctdbpy.wire.codecs import U64, StructureCodec
+from ctdbpy.wire.constants import DbFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.sites import RemoteCopies, RemoteCopy
+
+#: The leader gives a remote node up if nothing comes from it for this long, besides its extra time.
+PATIENCE_S: Final = 3.0
+#: Most bytes of one node's records that the leader holds in memory.
+BYTES_MAX: Final = 1 << 30
+_BUFFER_HEAD: Final = struct.Struct("=II")
+
+
+@immutable
+class Fetched:
+    """By database: what a stopped remote node says about its copy, and the buffers with its records."""
+
+    copies: Mapping[int, RemoteCopy]
+    buffers: Mapping[int, list[bytes]]
+
+
+def is_volatile(copy: RemoteCopy) -> bool:
+    return not copy.flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED)
+
+
+def copies_in(reply: Reply, pnn: int) -> tuple[RemoteCopy, ...]:
+    """Decode a node's answer to STAND_BY. Raises Failed."""
+    return decode_reply(StructureCodec[RemoteCopies](RemoteCopies), reply, "its databases", pnn).entries
+
+
+async def fetch(asking: ControlRound, routing: Routing, pnn: int) -> Fetched:
+    """Have a remote node freeze its databases and send its volatile records. Raises Failed."""
+    buffers: dict[int, list[bytes]] = {}
+    counts: Counter[int] = Counter()
+    size = 0
+
+    def buffer_arrived(source: int, buffer: bytes) -> None:
+        nonlocal size
+        if source == pnn and len(buffer) >= _BUFFER_HEAD.size and size <= BYTES_MAX:
+            size += len(buffer)
+            db_id, count = _BUFFER_HEAD.unpack_from(buffer)
+            counts[db_id] += count
+            buffers.setdefault(db_id, []).append(buffer)
+
+    srvid = asking.listen(buffer_arrived)
+    try:
+        answer = routing.call(pnn, Control.STAND_BY, U64.pack(srvid))
+        timeout_s = PATIENCE_S + asking.state.link_allowance_s
+        while not answer.done:
+            before = size
+            pause = asking.runner.sleep(timeout_s + asking.state.sites.extra_s.get(pnn, 0.0))
+            answer.when_done(partial(pause.resolve, None))
+            await pause
+            if size == before and not answer.done:
+                raise Failed(f"it has sent nothing for {timeout_s:g} s")
+    finally:
+        asking.end(srvid)
+    reply = answer.result()
+    if not reply.is_good:
+        raise Failed(reply.error or f"status {reply.status}")
+    copies = copies_in(reply, pnn)
+    for copy in copies:
+        if is_volatile(copy) and counts[copy.db_id] != copy.number:
+            raise Failed(f"{counts[copy.db_id]} of {copy.number} records of {copy.name!r} arrived")
+    return Fetched({copy.db_id: copy for copy in copies}, buffers)

@@ -1,0 +1,321 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Recovery: all active nodes get the same map, the same generation and the same copy of every record.
+
+Source: docs/reference 7.10.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.fencing.fencing import Fencing
+from ctdbpy.core.fencing.storage import Storage
+from ctdbpy.core.jobs import Jobs
+from ctdbpy.core.membership.bans import Bans
+from ctdbpy.core.membership.flap_damping import Returns
+from ctdbpy.core.membership.members import announce
+from ctdbpy.core.membership.profiles import pass_on
+from ctdbpy.core.messaging.requests import Reply
+from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.procedures import Runner
+from ctdbpy.core.records.histories import Histories
+from ctdbpy.core.recovery.continuity import Continuity
+from ctdbpy.core.recovery.control_round import Failed, Overtaken
+from ctdbpy.core.recovery.generations import following, latest
+from ctdbpy.core.recovery.inactive_copies import LEFT_STEP_S, that_count
+from ctdbpy.core.recovery.joint_quorum import Agreeing
+from ctdbpy.core.recovery.rebuild import KINDS, DatabaseToRebuild, Rebuild
+from ctdbpy.core.recovery.stale_copies import StaleCopies
+from ctdbpy.core.recovery.step_down import Fitness
+from ctdbpy.core.sites.remote_nodes import RemoteNodes
+from ctdbpy.core.state import Freeze, State
+from ctdbpy.errors import ProtocolError
+from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, INVALID_GENERATION, DbFlag, RecoveryMode
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.srvids import SRVID_RECONFIGURE
+from ctdbpy.wire.structures import DbGenerations, DbIdMap, VnnMap
+
+#: While databases are rebuilt, the leader checks this often whether the recovery can still succeed.
+CHECK_INTERVAL_S: Final = 0.1
+
+
+class Recovery:
+    """Runs the recoveries of this leader, one at a time."""
+
+    def __init__(
+        self,
+        state: State,
+        runner: Runner,
+        routing: Routing,
+        jobs: Jobs,
+        bans: Bans,
+        returns: Returns,
+        fencing: Fencing,
+        agreeing: Agreeing,
+        fitness: Fitness,
+        remote: RemoteNodes,
+        histories: Histories,
+        stale: StaleCopies,
+        continuity: Continuity,
+        storage: Storage,
+    ) -> None:
+        self._state = state
+        self._runner = runner
+        self._routing = routing
+        self._jobs = jobs
+        self._bans = bans
+        self._returns = returns
+        self._fencing = fencing
+        self._agreeing = agreeing
+        self.fitness = fitness
+        self.remote = remote
+        self._histories = histories
+        self.stale = stale
+        self._continuity = continuity
+        self.storage = storage
+        #: Nodes that have asked for another recovery since this one sent its map.
+        self._wanting: set[int] = set()
+
+    def wanted_by(self, pnn: int) -> None:
+        """A node asks for a recovery. It will refuse the end of the one under way."""
+        self._wanting.add(pnn)
+
+    async def run(self, reason: str, lmasters: tuple[int, ...], seen: Mapping[int, int]) -> bool:
+        """Recover the cluster. Returns False if a step failed; the nodes then stay in recovery mode.
+
+        lmasters: the nodes in the new map. seen: by pnn, the generation of each active node's present map.
+        """
+        state = self._state
+        began_s = state.now_s
+        state.log(LogLevel.NOTICE, f"recovery begins: {reason}")
+        state.note("recovery", state.pnn, reason)
+        state.recovery_wanted = ""
+        nodes = state.main_active()
+        pass_on(state, nodes)
+        near = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
+        asking = self._generations(near, Control.GET_LEFT_GENERATIONS, LEFT_STEP_S)
+        asked = self._runner.spawn("left copies", asking)
+        copies = await self._generations(nodes, Control.GET_DB_GENERATIONS, state.tunables.recover_timeout)
+        left = await asked
+        if not state.can_lead():
+            state.log(LogLevel.NOTICE, "recovery ends: this node may not lead any more")
+            # It is still needed, whichever node leads next.
+            state.want_recovery(reason)
+            return False
+        remote = self.remote.fetched()
+        for pnn, fetched in remote.items():
+            copies[pnn] = {db_id: each.generation for db_id, each in fetched.copies.items() if each.number}
+        generation = self._next_generation(tuple(seen.values()), copies)
+        worth = self._worth(copies)
+        limits = self._returns.step_limits(nodes)
+        rebuild = Rebuild(
+            state,
+            self._runner,
+            self._routing,
+            self._jobs,
+            self._histories,
+            nodes,
+            generation,
+            worth,
+            {pnn: LEFT_STEP_S for pnn in left if pnn not in nodes} | limits,
+            that_count(left, copies, worth),
+            remote,
+        )
+        is_over = False
+        try:
+            if not state.is_recovering:
+                await self._runner.gather("rehearse", [rebuild.rehearse(pnn) for pnn in limits])
+            await rebuild.all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
+            await rebuild.all(nodes, Control.START_RECOVERY)
+            await self._agreeing.adopt(rebuild)
+            await self._continuity.announce(generation, nodes, seen)
+            vnnmap = VnnMap(generation, lmasters)
+            announce(state, vnnmap, nodes)
+            # A node that still wants another recovery says so again when it has the new map.
+            self._wanting.clear()
+            await rebuild.all(nodes, Control.SETVNNMAP, vnnmap.pack())
+            if lost := self._fencing.lost(state.membership.may_serve):
+                # A stopped or banned node was lost before it reported that its databases are frozen.
+                raise Failed(f"nodes {list(lost)} were lost during the recovery, and may still run")
+            # Before the freeze: a program may hold a record while it waits for the file system.
+            await self.storage.release_lost(nodes)
+            await self._databases(rebuild, nodes, generation)
+            await self._agreeing.change(rebuild, nodes)
+            # A node refuses this if it wants another recovery or has lost its lease. Neither is its fault.
+            is_over = True
+            await rebuild.all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.NORMAL))
+            is_over = False
+            await rebuild.all(nodes, Control.END_RECOVERY)
+        except Failed as failure:
+            state.log(LogLevel.ERROR, f"recovery failed: {failure}")
+            if failure.pnn is not None and failure.pnn in state.sites.remote:
+                self.remote.discard(failure.pnn)
+                return False
+            self.fitness.failed(failure)
+            is_refusal = isinstance(failure, Overtaken) or (is_over and not failure.is_late)
+            if failure.pnn is not None and not is_refusal:
+                self._find_fault(failure.pnn, failure)
+            return False
+        self.remote.recovered(rebuild.current)
+        self._bans.forgive()
+        self.fitness.recovered()
+        state.send_message(BROADCAST_CONNECTED, SRVID_RECONFIGURE, b"")
+        state.log(
+            LogLevel.NOTICE,
+            f"recovery done in {state.now_s - began_s:.3f} s: generation {generation}, "
+            f"{len(state.databases)} databases, lmasters {list(lmasters)}",
+        )
+        return True
+
+    def _find_fault(self, pnn: int, failure: Failed) -> None:
+        """Have a node wait if it was joining, or if its disk is full. Give ban credits to any other one."""
+        if failure.is_disk and self._returns.cannot_store(pnn, str(failure)):
+            return
+        if not (failure.is_own_fault and self._returns.spoilt(pnn, str(failure))):
+            credits = self._bans.many if failure.is_late else 1
+            self._bans.blame(pnn, credits, f"a recovery failed: {failure}")
+
+    async def _generations(
+        self, nodes: list[int], question: Control, timeout_s: float
+    ) -> dict[int, dict[int, int]]:
+        """By node and database: the generation of that copy. C daemons do not report it, and are missing."""
+        answers = {pnn: self._routing.call(pnn, question, timeout_s=timeout_s) for pnn in nodes}
+        found: dict[int, dict[int, int]] = {}
+        for pnn, answer in answers.items():
+            reply = await answer
+            if reply.is_good:
+                try:
+                    entries = DbGenerations.unpack(reply.data).entries
+                except ProtocolError as reason:
+                    self._state.log(
+                        LogLevel.WARNING,
+                        f"ignored the invalid generations that node {pnn} reported: {reason}",
+                    )
+                    continue
+                found[pnn] = {entry.db_id: entry.generation for entry in entries}
+        return found
+
+    def _worth(self, copies: dict[int, dict[int, int]]) -> dict[int, dict[int, int]]:
+        """The generations by which copies are compared. INVALID_GENERATION: the copy does not count.
+
+        If this leader served without a break, only its own generations are current. Other copies are stale,
+        even if a wrong clock made them look newer. Without a quorum, all copies with a generation count
+        equally, as upstream.
+        """
+        state = self._state
+        if not state.membership.trusted_generations and state.policy.uses_leases:
+            return copies
+
+        def worth(generation: int) -> int:
+            if not state.policy.uses_leases:
+                return min(generation, INVALID_GENERATION + 1)
+            return generation if generation in state.membership.trusted_generations else INVALID_GENERATION
+
+        return {
+            pnn: {db_id: worth(generation) for db_id, generation in found.items()}
+            for pnn, found in copies.items()
+        }
+
+    def _next_generation(self, seen: tuple[int, ...], copies: Mapping[int, Mapping[int, int]]) -> int:
+        state = self._state
+        of_copies = (each for found in copies.values() for each in found.values())
+        # A stopped node has no map any more, but must not begin an earlier generation than its last one.
+        known = (*seen, state.generation, state.membership.last_generation, *of_copies)
+        wall_s = state.now_s + state.config.wall_offset_s
+        return following(latest(known), wall_s, state.pnn, len(state.nodes))
+
+    async def _databases(self, rebuild: Rebuild, nodes: list[int], generation: int) -> None:
+        """Bring every database to the new generation."""
+        state = self._state
+        is_freezing = any(each.freeze is Freeze.FREEZING for each in state.databases.values())
+        if nodes == [state.pnn] and not state.hearing.was_ever_linked and not is_freezing:
+            # This node has been alone since it started. So it owns every record, and there are no other
+            # copies to merge. A freeze that still waits for a program needs the timeouts of a rebuild.
+            # Only a copy that comes from disk needs a rebuild, which begins its next epoch.
+            stored, ready = [], []
+            for database in state.databases.values():
+                if database.is_volatile or self._histories.is_live(database):
+                    state.set_db_generation(database, generation)
+                    ready.append(database)
+                else:
+                    stored.append(DatabaseToRebuild(database.db_id, database.flags, (state.pnn,)))
+            for database in [each for each in ready if each.freeze is not Freeze.THAWED]:
+                await rebuild.all(nodes, Control.DB_THAW, U32.pack(database.db_id))
+            if stored:
+                await self._rebuild_all(rebuild, nodes, stored)
+            return
+        maps = {**await rebuild.all(nodes, Control.GET_DBMAP), **await rebuild.sources.maps_of_inactive()}
+        wanted = [each for each in _union(maps) if not each.is_volatile or each.holders[0] in nodes]
+        began_s = state.now_s
+        counts = await self._rebuild_all(rebuild, nodes, wanted)
+        state.log(
+            LogLevel.INFO,
+            f"{len(wanted)} databases rebuilt in {state.now_s - began_s:.3f} s, {sum(counts)} records",
+        )
+
+    async def _rebuild_all(
+        self, rebuild: Rebuild, nodes: list[int], wanted: list[DatabaseToRebuild]
+    ) -> list[int]:
+        """Rebuild all databases at once, and return their numbers of records. Raises Failed.
+
+        No database may wait for another: a program that holds a record of one may need a record of any other.
+        If the recovery cannot give it that record any more, only the next one can. So this one is given up
+        without waiting for that program.
+        """
+        failures: list[Failed] = []
+
+        async def run(database: DatabaseToRebuild) -> int:
+            try:
+                return await rebuild.run(database)
+            except Failed as failure:
+                failures.append(failure)
+                raise
+
+        work = self._runner.spawn("rebuild", self._runner.gather("rebuild", [run(each) for each in wanted]))
+        try:
+            while True:
+                pause = self._runner.sleep(CHECK_INTERVAL_S)
+                work.when_done(partial(pause.resolve, None))
+                await pause
+                if work.done:
+                    return work.result()
+                if failures:
+                    raise failures[0]
+                self._check_members(nodes)
+        finally:
+            work.cancel()
+
+    def _check_members(self, nodes: list[int]) -> None:
+        """Raises Overtaken if one of these nodes has left, or wants another recovery."""
+        state = self._state
+        if state.recovery_wanted:
+            raise Overtaken(f"another recovery is wanted: {state.recovery_wanted}", state.pnn)
+        active = state.active()
+        for pnn in nodes:
+            if pnn not in active:
+                raise Overtaken(f"node {pnn} has left")
+            if pnn in self._wanting:
+                raise Overtaken(f"node {pnn} wants another recovery", pnn)
+
+
+def _union(maps: Mapping[int, Reply]) -> list[DatabaseToRebuild]:
+    """All databases that the nodes have. Raises Failed if two nodes have one as different kinds."""
+    holders: dict[int, list[int]] = {}
+    kinds: dict[int, DbFlag] = {}
+    for pnn, reply in maps.items():
+        try:
+            entries = DbIdMap.unpack(reply.data).entries
+        except ProtocolError as error:
+            raise Failed(f"node {pnn} did not report its databases: {error}") from error
+        for entry in entries:
+            kind = DbFlag(entry.flags) & KINDS
+            if kinds.setdefault(entry.db_id, kind) != kind:
+                raise Failed(
+                    f"node {pnn} has database 0x{entry.db_id:08x} as {kind!r}, others as another kind"
+                )
+            holders.setdefault(entry.db_id, []).append(pnn)
+    return [DatabaseToRebuild(db_id, kinds[db_id], tuple(pnns)) for db_id, pnns in holders.items()]

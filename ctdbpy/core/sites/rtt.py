@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Measures the round trip to remote nodes, so that they get more time before they count as lost.
+
+The confirmation of a heartbeat comes back after a round trip, so a lease is longer by up to that much. Nodes
+of the main site do not measure each other: their time limits are the same as without sites.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from ctdbpy.core.membership.flags import Flags
+from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.procedures import Procedure, Runner
+from ctdbpy.core.state import State
+from ctdbpy.errors import ProtocolError
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.structures import NodeFlagChange, NodeMap
+
+#: How often a node is measured, and how many results count.
+EVERY_S: Final = 1.0
+RESULTS: Final = 9
+#: The most extra time, and that of a node that was not measured yet. A new leader relies on this limit.
+EXTRA_MAX_S: Final = 1.5
+#: The extra time changes in steps of this length. It falls by one step at a time, so leases that were given
+#: before still end before the node counts as lost.
+STEP_S: Final = 0.01
+#: With up to this many results it falls at once. One lost packet on a new link would otherwise lengthen
+#: leases for a minute.
+FIRST_RESULTS: Final = 5
+
+
+class Distances:
+    """Keeps `round_trip_s` and `extra_s` of `state.sites`."""
+
+    def __init__(self, state: State, runner: Runner, routing: Routing, flags: Flags) -> None:
+        self._state = state
+        self._runner = runner
+        self._routing = routing
+        self._flags = flags
+        self._measuring: dict[int, Procedure[None]] = {}
+        self._placed: frozenset[int] | None = None
+
+    def settle(self) -> None:
+        """Measure each node as long as it is connected, if it or this node is remote."""
+        state, sites = self._state, self._state.sites
+        if sites.remote is not self._placed:
+            self._placed = sites.remote
+            far = [node.pnn for node in state.others() if node.is_remote or state.own.is_remote]
+            sites.extra_s = {pnn: sites.extra_s.get(pnn, EXTRA_MAX_S) for pnn in far}
+            sites.round_trip_s = {pnn: each for pnn, each in sites.round_trip_s.items() if pnn in far}
+            state.records.set_far(tuple(far))
+        wanted = state.linked.intersection(sites.extra_s)
+        for pnn in sorted(wanted ^ self._measuring.keys()):
+            if pnn in wanted:
+                self._measuring[pnn] = self._runner.spawn(f"measure node {pnn}", self._measure(pnn))
+            else:
+                self._measuring.pop(pnn).cancel()
+
+    async def _measure(self, pnn: int) -> None:
+        state = self._state
+        results: deque[float] = deque(maxlen=RESULTS)
+        while True:
+            began_s = state.now_s
+            reply = await self._routing.call(pnn, Control.GET_NODEMAP)
+            if reply.is_good and pnn in state.sites.extra_s:
+                results.append(state.now_s - began_s)
+                self._follow(pnn, results)
+                self._learn_flags(pnn, reply.data)
+            await self._runner.sleep(EVERY_S)
+
+    def _follow(self, pnn: int, results: deque[float]) -> None:
+        state, sites = self._state, self._state.sites
+        # On a busy link, half of the answers may wait behind a lost packet. Heartbeats do not. So the slow
+        # round trip is estimated from the fastest quarter of the results.
+        fastest_s, quarter_s = min(results), sorted(results)[len(results) // 4]
+        extra_s = min(2 * quarter_s - fastest_s + STEP_S, EXTRA_MAX_S)
+        if len(results) > FIRST_RESULTS:
+            extra_s = max(extra_s, sites.extra_s[pnn] - STEP_S)
+        elif pnn in sites.leased and extra_s < sites.extra_s[pnn] - STEP_S:
+            until_s = state.now_s + state.silence_s + sites.extra_s[pnn]
+            sites.inherited_until_s[pnn] = max(sites.inherited_until_s.get(pnn, 0.0), until_s)
+        # This is the median. Importing `statistics` for it would slow down the start of the daemon.
+        sites.round_trip_s[pnn] = sorted(results)[(len(results) - 1) // 2]
+        sites.extra_s[pnn] = max(round(extra_s / STEP_S), 1) * STEP_S
+
+    def _learn_flags(self, pnn: int, nodemap: bytes) -> None:
+        """Take the node's flags from its answer. The leader spreads flags only within the main site."""
+        try:
+            nodes = NodeMap.unpack(nodemap).nodes
+        except ProtocolError:
+            return
+        for node in nodes:
+            if node.pnn == pnn:
+                self._flags.modify(NodeFlagChange(pnn, int(node.flags), 0), pnn)

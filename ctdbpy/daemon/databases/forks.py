@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Has the fork server (`store.workers.fork_server`) start and kill workers and waiters."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import socket
+from collections.abc import Callable
+from functools import partial
+
+from ctdbpy.daemon.processes.helper_process import HelperProcess, HelperSocket
+from ctdbpy.errors import HostError
+from ctdbpy.host.process.children import Children
+from ctdbpy.store.workers.fork_ipc import ORDER, STARTED, Order
+
+log = logging.getLogger("ctdbpy.daemon")
+
+
+class ForkedProcess(HelperSocket):
+    """A child of the fork server. It can be sent requests at once, before it runs."""
+
+    def __init__(self, connection: socket.socket, kill: Callable[[], None]) -> None:
+        super().__init__(connection, kill)
+        #: 0 until the fork server has reported it.
+        self.pid = 0
+
+
+class Forks:
+    """The fork server. It is started when a process is wanted, also after it has ended."""
+
+    def __init__(self, children: Children) -> None:
+        self._children = children
+        self._server: HelperProcess | None = None
+        self._received = bytearray()
+        self._numbers = itertools.count(1)
+        self._running: dict[int, ForkedProcess] = {}
+
+    def start(self, order: Order) -> ForkedProcess:
+        """Start a worker or a waiter. End it with `close(kill=True)`. Raises HostError."""
+        if self._server is None:
+            self._server = HelperProcess(self._children, "ctdbpy.store.workers.fork_server")
+            self._server.listen(self._read, self._lost)
+        try:
+            ours, theirs = socket.socketpair()
+        except OSError as error:
+            raise HostError(f"cannot start a {order.name.lower()}: {error.strerror}") from error
+        ours.setblocking(False)
+        number = next(self._numbers)
+        with theirs:
+            self._server.send_with(ORDER.pack(number, order), [theirs.fileno()])
+        process = self._running[number] = ForkedProcess(ours, partial(self._kill, number))
+        return process
+
+    def stop(self) -> None:
+        """Have the fork server end all its children, and then itself."""
+        if self._server is not None:
+            self._server.close(kill=False)
+
+    def _kill(self, number: int) -> None:
+        if self._running.pop(number, None) is not None and self._server is not None:
+            self._server.send(ORDER.pack(number, Order.KILL))
+
+    def _read(self, data: bytes) -> None:
+        self._received += data
+        while len(self._received) >= STARTED.size:
+            number, pid = STARTED.unpack_from(self._received)
+            del self._received[: STARTED.size]
+            if number in self._running:
+                self._running[number].pid = pid
+
+    def _lost(self, reason: str) -> None:
+        assert self._server is not None, "only a running server is listened to"
+        log.warning(
+            "fork server (process %d) is lost with all workers and waiters: %s", self._server.pid, reason
+        )
+        self._server.close(kill=True)
+        self._server = None
+        self._received.clear()
+        self._running.clear()

@@ -1,0 +1,221 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The record engine with database files on disk: the `Records` that this daemon's core uses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import TypeVar
+
+from ctdbpy.core.ports import Busy
+from ctdbpy.engine.engine import Engine
+from ctdbpy.errors import StoreError
+from ctdbpy.store import journal
+from ctdbpy.store.databases import DatabaseKind, file_name, open_database
+from ctdbpy.store.tdb import CLEAR_IF_FIRST, NOLOCK, NOSYNC, Tdb
+from ctdbpy.values import immutable
+from ctdbpy.wire.constants import BROADCASTS, DbFlag
+
+_T = TypeVar("_T")
+
+
+@immutable
+class FileLayout:
+    """Where database files are and how to open them."""
+
+    volatile: Path
+    persistent: Path
+    hash_size: int
+    max_dead: int
+    mutexes: bool
+
+
+@immutable
+class Reader:
+    """The receiver of records that are sent in bulk: a local client, or another node."""
+
+    client_id: int = 0
+    pnn: int = -1
+
+
+def kind_of(flags: DbFlag) -> DatabaseKind:
+    """Return the kind of file for a database with these flags."""
+    if flags & DbFlag.PERSISTENT:
+        return DatabaseKind.PERSISTENT
+    return DatabaseKind.REPLICATED if flags & DbFlag.REPLICATED else DatabaseKind.VOLATILE
+
+
+class LocalRecords(Engine):
+    """Implements `core.ports.Records`: the engine answers, and this class opens the files."""
+
+    def __init__(self, pnn: int, layout: FileLayout) -> None:
+        super().__init__(pnn)
+        self._pnn = pnn
+        self._layout = layout
+        self._flags: dict[int, DbFlag] = {}
+        self._names: dict[int, str] = {}
+        #: Called with each database that is about to be detached, so that helper processes close its file.
+        self.on_detach: list[Callable[[int], None]] = []
+        #: Called with SpinUs whenever tunables change.
+        self.set_spin: Callable[[int], None] = lambda spin_us: None
+        #: Called with all tunables whenever they change.
+        self.on_tunables: list[Callable[[Mapping[str, int]], object]] = []
+        self._reader: Reader | None = None
+        self._walks: dict[int, int] = {}
+        self.lmasters: tuple[int, ...] = ()
+        self.traverse_timeout_s = 0
+
+    def set_map(self, generation: int, lmasters: tuple[int, ...]) -> None:
+        """Use this vnnmap from now on."""
+        self.lmasters = lmasters
+        super().set_map(generation, lmasters)
+
+    def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
+        """Use these tunables. DatabaseHashSize and DatabaseMaxDead apply from the next attach on."""
+        super().set_tunables(values)
+        named = dict(values)
+        self._layout = replace(
+            self._layout, hash_size=named["DatabaseHashSize"], max_dead=named["DatabaseMaxDead"]
+        )
+        self.traverse_timeout_s = named["TraverseTimeout"]
+        self.set_spin(named["SpinUs"])
+        for tell in self.on_tunables:
+            tell(named)
+
+    def flags(self, db_id: int) -> DbFlag:
+        """Flags of an attached database."""
+        return self._flags[db_id]
+
+    def attach(self, db_id: int, name: str, flags: int) -> None:
+        """Open the file of a database and serve it. Raises StoreError."""
+        kind = kind_of(DbFlag(flags))
+        layout = self._layout
+        directory = layout.persistent if kind is DatabaseKind.PERSISTENT else layout.volatile
+        tdb = open_database(
+            directory,
+            name,
+            self._pnn,
+            kind,
+            hash_size=layout.hash_size,
+            max_dead=layout.max_dead,
+            mutexes=layout.mutexes,
+        )
+        self.attach_tdb(db_id, flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED), tdb)
+        self._names[db_id] = name
+        self._flags[db_id] = DbFlag(flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED))
+        self.set_db_flags(db_id, flags)
+
+    def detach(self, db_id: int) -> None:
+        """Close and forget a database, and have the helper processes close its file."""
+        for tell in self.on_detach:
+            tell(db_id)
+        tdb = self.tdb(db_id)
+        # Empty the file now. The helpers may close it later than the next attach opens it. libtdb would not
+        # clear it then, but a new database must be empty.
+        if tdb.lockall_nonblock():
+            try:
+                tdb.wipe_all()
+            finally:
+                tdb.unlockall()
+        super().detach(db_id)
+        self._names.pop(db_id, None)
+        self._flags.pop(db_id, None)
+
+    def end_journals(self) -> None:
+        """Leave plain TDB files behind, for ctdbd and older releases. The next start replays what stays."""
+        for db_id, flags in self._flags.items():
+            tdb = self.tdb(db_id)
+            with suppress(StoreError):
+                if flags & DbFlag.PERSISTENT and tdb.lockall_nonblock():
+                    journal.checkpoint(tdb)
+                    tdb.unlockall()
+
+    def path(self, db_id: int) -> str:
+        """Path of the database's file."""
+        return self.tdb(db_id).path
+
+    def set_db_flags(self, db_id: int, flags: int) -> None:
+        """Set the sticky and read-only flags. Raises StoreError if the tracking file cannot be opened."""
+        wanted = DbFlag(flags)
+        tracking = None
+        if wanted & DbFlag.READONLY and not self._flags[db_id] & DbFlag.READONLY:
+            path = self._layout.volatile / (file_name(self._names[db_id], self._pnn) + ".RO")
+            tracking = Tdb.open(path, flags=NOLOCK | CLEAR_IF_FIRST | NOSYNC)
+        self.set_flags(db_id, wanted, tracking)
+        self._flags[db_id] = wanted
+
+    def fetch(self, db_id: int, key: bytes) -> bytes | None:
+        """Return the stored record with its header. Raises Busy if its chain is locked."""
+        is_read, record = self.try_fetch(db_id, key)
+        if not is_read:
+            raise Busy
+        return record
+
+    def fetch_frozen(self, db_id: int, key: bytes) -> bytes | None:
+        """Like `fetch`, for a frozen database: a worker process holds all its chain locks for this daemon."""
+        tdb = self.tdb(db_id)
+        tdb.lockall_mark()
+        try:
+            return tdb.fetch(key)
+        finally:
+            tdb.lockall_unmark()
+
+    def delete_if_unchanged(self, db_id: int, key: bytes, header: bytes) -> bool:
+        """For vacuuming: delete an empty record that still has this header."""
+        return self._freeing(super().delete_if_unchanged, db_id, key, header)
+
+    def try_delete(self, db_id: int, key: bytes, rsn: int) -> bool:
+        """For vacuuming: delete this node's old copy."""
+        return self._freeing(super().try_delete, db_id, key, rsn)
+
+    def _freeing(self, delete: Callable[[int, bytes, _T], bool], db_id: int, key: bytes, which: _T) -> bool:
+        """Delete a record so that it gives its room back to the whole file.
+
+        Otherwise deleted records stay in their chains, and keep the free areas between them from being
+        merged. The file then grows, and each store searches thousands of small areas.
+        """
+        tdb = self.tdb(db_id)
+        tdb.set_max_dead(0)
+        try:
+            return delete(db_id, key, which)
+        finally:
+            tdb.set_max_dead(self._layout.max_dead)
+
+    def counters(self) -> dict[str, int]:
+        """Return the counters under their names in upstream's statistics."""
+        return self.counters_by_name()
+
+    # -- records that are sent in bulk -----------------------------------------------------------
+
+    def take_reader(self) -> Reader | None:
+        """Return the last receiver of records: their producer checks whether it reads slowly."""
+        reader, self._reader = self._reader, None
+        return reader
+
+    def open_traverse(self, traverse_id: int, client_id: int, srvid: int, reqid: int) -> None:
+        """Send the records of this traverse to a local client."""
+        self._walks[traverse_id] = client_id
+        super().open_traverse(traverse_id, client_id, srvid, reqid)
+
+    def close_traverse(self, traverse_id: int, finish: bool) -> None:
+        """Forget this traverse."""
+        self._walks.pop(traverse_id, None)
+        super().close_traverse(traverse_id, finish)
+
+    def forward_traverse(self, traverse_id: int, part: bytes) -> None:
+        """Deliver records to the traverse's client."""
+        super().forward_traverse(traverse_id, part)
+        self._reader = Reader(client_id=self._walks.get(traverse_id, 0))
+
+    def send_traverse(self, pnn: int, traverse_id: int, part: bytes, last: bool) -> None:
+        """Send records to the node that runs this traverse for a client."""
+        super().send_traverse(pnn, traverse_id, part, last)
+        self._reader = Reader(pnn=pnn)
+
+    def send_message(self, destnode: int, srvid: int, data: bytes) -> None:
+        """Send a message. Recoveries also send the records of whole databases this way."""
+        super().send_message(destnode, srvid, data)
+        if destnode not in BROADCASTS and destnode != self._pnn:
+            self._reader = Reader(pnn=destnode)

@@ -1,0 +1,159 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The storage driver, as the daemon sees it. It runs in a helper process: `ctdbpy.daemon.helpers.storage_drivers`."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, Final
+
+from ctdbpy.config.schema.storage import GLUSTERFS, driver_of
+from ctdbpy.core.effects import DisconnectStorage, ReleaseNode
+from ctdbpy.core.inputs import Input, StorageDisconnected, StoragePrepared, StorageProbed
+from ctdbpy.daemon.processes.helper_process import HelperProcess
+from ctdbpy.errors import HostError
+from ctdbpy.host.process.children import Children
+
+log = logging.getLogger("ctdbpy.daemon")
+
+#: The driver is prepared again after this time, and sooner if it has failed.
+INTERVAL_S: Final = 30.0
+RETRY_S: Final = 5.0
+
+#: An error, or "" and a result.
+_Answer = tuple[str, Any]
+
+
+class Storage:
+    """Carries out the effects for the storage, and is the fence device of `Kind.STORAGE`."""
+
+    def __init__(
+        self,
+        children: Children,
+        step: Callable[[Input], None],
+        spawn: Callable[[str, Coroutine[Any, Any, None]], object],
+        *,
+        setting: str | None,
+        timeout_s: float,
+        failover_cost: Callable[[], str],
+    ) -> None:
+        self._children = children
+        self._step = step
+        self._spawn = spawn
+        self._setting = setting
+        self._timeout_s = timeout_s
+        self._failover_cost = failover_cost
+        self._process: HelperProcess | None = None
+        self._received = b""
+        self._number = 0
+        self._waiting: dict[int, asyncio.Future[_Answer]] = {}
+        #: Nodes that were released as their fencing, and need no `ReleaseNode`.
+        self._fenced: set[int] = set()
+
+    def start(self) -> None:
+        """Keep the driver prepared. Without a driver, only report what a failover costs."""
+        self._spawn("prepare the storage driver", self._prepare_regularly())
+
+    def stop(self, reason: str) -> None:
+        """Kill the helper, with all that it does. The next request starts another one."""
+        if self._process is not None:
+            self._process.close(kill=True)
+        self._process, self._received = None, b""
+        while self._waiting:
+            self._resolve(next(iter(self._waiting)), f"the storage driver has ended: {reason}", None)
+
+    def disconnect(self, wanted: DisconnectStorage) -> None:
+        """Stop waiting for a lost node's servers. `StorageDisconnected` follows."""
+
+        async def run() -> None:
+            error, _ = await self._in_time(self._ask("disconnect", wanted.address, wanted.storage_addresses))
+            self._step(StorageDisconnected(wanted.request_id, error))
+
+        self._spawn(f"disconnect the storage from {wanted.address}", run())
+
+    def release(self, wanted: ReleaseNode) -> None:
+        """Release a lost node, and log the result. Only GlusterFS needs other nodes than the leader."""
+
+        async def run() -> None:
+            if error := await self._release(wanted.pnn, wanted.address, wanted.storage_addresses):
+                log.error("cannot release node %d: %s; clients wait for the file system", wanted.pnn, error)
+
+        if wanted.pnn in self._fenced:
+            self._fenced.remove(wanted.pnn)
+        elif wanted.is_leader or self._setting == GLUSTERFS:
+            self._spawn(f"release node {wanted.pnn}", run())
+
+    async def fence(self, pnn: int, address: str, addresses: Sequence[str]) -> str:
+        """Release a lost node. Returns the error, or ""."""
+        if not (error := await self._release(pnn, address, addresses)):
+            self._fenced.add(pnn)
+        return error
+
+    async def check(self) -> str:
+        """Why the driver could not release a node now, "" if it could."""
+        error, _addresses = await self._in_time(self._ask("prepare"))
+        return error
+
+    def probe(self) -> None:
+        """Try this host's mounts. `StorageProbed` follows."""
+
+        async def run() -> None:
+            error, mounts = await self._ask("probe")
+            self._step(StorageProbed(None if error else tuple(mounts.items())))
+
+        self._spawn("probe the storage", run())
+
+    async def _prepare_regularly(self) -> None:
+        reported = StoragePrepared()
+        answer: asyncio.Future[_Answer] | None = None
+        while True:
+            error, addresses = "", None
+            if driver_of(self._setting):
+                if answer is None or answer.done():
+                    answer = self._ask("prepare")
+                error, addresses = await self._in_time(answer)
+            cost = await asyncio.to_thread(self._failover_cost)
+            found = StoragePrepared(tuple(addresses or reported.addresses), error, cost)
+            if found != reported:
+                reported = found
+                self._step(found)
+            await asyncio.sleep(RETRY_S if error else INTERVAL_S)
+
+    async def _release(self, pnn: int, address: str, addresses: Sequence[str]) -> str:
+        answer = self._ask("release", pnn, address, addresses)
+        error, done = await self._in_time(answer)
+        if not answer.done():
+            # Otherwise it could release the node after its return.
+            self.stop(error)
+        if not error:
+            log.warning("the file system has released lost node %d: %s", pnn, done)
+        return error
+
+    async def _in_time(self, answer: asyncio.Future[_Answer]) -> _Answer:
+        await asyncio.wait([answer], timeout=self._timeout_s)
+        return answer.result() if answer.done() else (f"no answer in {self._timeout_s:g} s", None)
+
+    def _ask(self, method: str, *arguments: object) -> asyncio.Future[_Answer]:
+        self._number += 1
+        answer = self._waiting[self._number] = asyncio.get_running_loop().create_future()
+        try:
+            if self._process is None:
+                self._process = HelperProcess(self._children, "ctdbpy.daemon.helpers.storage_drivers")
+                self._process.listen(self._read, self.stop)
+                self._process.send(json.dumps(self._setting).encode(), b"\n")
+            self._process.send(json.dumps([self._number, method, arguments]).encode(), b"\n")
+        except HostError as error:
+            self.stop(str(error))
+        return answer
+
+    def _read(self, data: bytes) -> None:
+        *lines, self._received = (self._received + data).split(b"\n")
+        for line in lines:
+            self._resolve(*json.loads(line))
+
+    def _resolve(self, number: int, error: str, result: object) -> None:
+        answer = self._waiting.pop(number)
+        if not answer.cancelled():
+            answer.set_result((error, result))

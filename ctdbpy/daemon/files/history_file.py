@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The file with the histories of this node's persistent databases, and the kept copies beside it.
+
+It lies in the directory of the databases, so that it is lost and restored together with them.
+"""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.core import effects, inputs
+from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.store.kept_copies import dismiss, kept_copies
+
+log = logging.getLogger("ctdbpy.daemon")
+
+_MODE: Final = 0o600
+_HEAD: Final = "# Kept by ctdbpyd: the history of the databases in this directory. See docs/operations.md.\n"
+
+
+class HistoryFile:
+    """This node's history file. `write` and `list_kept` wait for the disk: call them in a thread."""
+
+    def __init__(self, directory: Path, pnn: int) -> None:
+        # Hidden, because scripts take each file in this directory for a database.
+        self.path = directory / f".history.{pnn}"
+
+    def read(self) -> str:
+        """Return the text, "" if there is none. Logs why a file is ignored."""
+        try:
+            return self.path.read_text(encoding="utf-8", errors="replace")
+        except FileNotFoundError:
+            return ""
+        except OSError as error:
+            log.warning("cannot use '%s', the next recovery replaces it: %s", self.path, error.strerror)
+            return ""
+
+    def write(self, effect: effects.KeepHistory) -> inputs.HistoryKept:
+        """Replace the file."""
+        try:
+            replace_file(self.path, f"{_HEAD}{effect.text}".encode(), _MODE)
+        except OSError as error:
+            return inputs.HistoryKept(effect.keep_id, f"'{self.path}': {error.strerror}")
+        return inputs.HistoryKept(effect.keep_id)
+
+    def list_kept(self, effect: effects.ListKeptCopies) -> inputs.KeptCopiesListed:
+        """List the kept copies, after dismissing those that the effect names."""
+        directory, problem, paths = self.path.parent, "", []
+        try:
+            paths = kept_copies(directory)
+            if effect.dismiss is not None:
+                dismiss(directory, effect.dismiss)
+                paths = kept_copies(directory)
+        except OSError as error:
+            problem = f"cannot use '{directory}': {error.strerror}"
+        return inputs.KeptCopiesListed(effect.list_id, tuple(map(str, paths)), problem)

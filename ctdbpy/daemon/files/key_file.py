@@ -1,0 +1,191 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Keeps the cluster keys of a running daemon the same as its key file, which can change at any time.
+
+If a changed file cannot be used, the daemon goes on with the keys that it has. Nothing here logs a secret,
+and no answer to a program contains one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Any, Final
+
+from ctdbpy.config.key_file import MODE, read_keys
+from ctdbpy.core import effects, inputs
+from ctdbpy.errors import ConfigError
+from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.host.files.inotify import Inotify
+from ctdbpy.host.logging.logs import NOTICE
+from ctdbpy.wire.cluster_keys import ClusterKey, keys_text, order, parse_keys
+
+log = logging.getLogger("ctdbpy.daemon")
+
+#: The directory of the file may not exist yet. Look for it at this interval.
+LOOK_S: Final = 30.0
+#: A file that was just made may still get its content, owner and mode.
+SETTLE_S: Final = 0.2
+
+
+class KeyFile:
+    """Reads, watches and replaces the key file.
+
+    use: Called with the keys whenever they change. step: Gives the core an input.
+    is_secure: True if the links with a node are secure in both directions, so that it may get the keys.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        use: Callable[[tuple[ClusterKey, ...]], None],
+        step: Callable[[inputs.Input], None],
+        is_secure: Callable[[int], bool],
+        spawn: Callable[[str, Coroutine[Any, Any, None]], asyncio.Task[None]],
+    ) -> None:
+        self._path = path
+        self._use = use
+        self._step = step
+        self._is_secure = is_secure
+        self._spawn = spawn
+        self._keys: tuple[ClusterKey, ...] = ()
+        self._error = ""
+        self._busy = asyncio.Lock()
+        self._inotify: Inotify | None = None
+        self._again: asyncio.TimerHandle | None = None
+        self._soon: asyncio.TimerHandle | None = None
+
+    async def load(self) -> None:
+        """Read the file for the first time, and watch it from now on."""
+        self._watch()
+        self._take(*await asyncio.to_thread(self._read))
+
+    def begin(self) -> None:
+        """Tell the core, which runs now, what was loaded."""
+        self._tell()
+
+    def stop(self) -> None:
+        """Stop watching."""
+        for timer in (self._again, self._soon):
+            if timer is not None:
+                timer.cancel()
+        if self._inotify is not None:
+            asyncio.get_running_loop().remove_reader(self._inotify.fileno())
+            self._inotify.close()
+            self._inotify = None
+
+    def give(self, effect: effects.GiveKeys) -> None:
+        """Give another node the keys, if they stay secret on the way."""
+        if not self._is_secure(effect.pnn):
+            answer = inputs.KeysGiven(
+                effect.give_id, error="the link is not secure, so they do not go over it"
+            )
+        elif not self._keys:
+            answer = inputs.KeysGiven(effect.give_id, error="it has none")
+        else:
+            answer = inputs.KeysGiven(effect.give_id, keys_text(self._keys).encode())
+        self._step(answer)
+
+    def change(self, effect: effects.ChangeKeys) -> None:
+        """Replace the file."""
+        self._spawn(f"change cluster keys {effect.change_id}", self._change(effect))
+
+    # -- reading ------------------------------------------------------------------------------------
+
+    def _watch(self) -> None:
+        """Watch the directory: editors and `mv` replace the file."""
+        loop = asyncio.get_running_loop()
+        try:
+            if self._inotify is None:
+                self._inotify = Inotify()
+                loop.add_reader(self._inotify.fileno(), self._changed)
+            if self._inotify.watch(self._path.parent, contents=True):
+                return
+        except OSError as error:
+            if self._again is None:
+                log.warning(
+                    "cannot watch '%s': %s; reading it every %g s", self._path, error.strerror, LOOK_S
+                )
+        self._again = loop.call_later(LOOK_S, self._look_again)
+
+    def _look_again(self) -> None:
+        self._watch()
+        self._changed()
+
+    def _changed(self) -> None:
+        if self._inotify is not None:
+            self._inotify.clear()
+        if self._soon is None:
+            self._soon = asyncio.get_running_loop().call_later(SETTLE_S, self._look_soon)
+
+    def _look_soon(self) -> None:
+        self._soon = None
+        self._spawn("read cluster keys", self._look())
+
+    async def _look(self) -> None:
+        async with self._busy:
+            before = (self._keys, self._error)
+            self._take(*await asyncio.to_thread(self._read))
+        if (self._keys, self._error) != before:
+            self._tell()
+
+    def _read(self) -> tuple[tuple[ClusterKey, ...], str]:
+        """Return the keys to use, and what is wrong with the file."""
+        try:
+            keys = read_keys(self._path)
+        except ConfigError as error:
+            return self._keys, str(error)
+        if self._keys and not keys:
+            return (
+                self._keys,
+                f"'{self._path}' is gone, and its keys are used until ctdbpyd ends; copy it back",
+            )
+        return keys, ""
+
+    def _take(self, keys: tuple[ClusterKey, ...], error: str) -> None:
+        if error and error != self._error:
+            log.error("%s%s", error, "" if keys else "; this node has no cluster key")
+        self._error = error
+        if keys != self._keys:
+            self._keys = keys
+            others = ", ".join(key.id for key in keys[1:])
+            more = f"; accepted, too: {others}" if others else ""
+            log.log(NOTICE, "cluster key %s is in use%s", keys[0].id, more)
+            self._use(keys)
+
+    def _tell(self) -> None:
+        self._step(inputs.KeysRead(tuple(key.id for key in self._keys), self._error))
+
+    # -- writing ------------------------------------------------------------------------------------
+
+    async def _change(self, effect: effects.ChangeKeys) -> None:
+        async with self._busy:
+            # An administrator may have changed the file in the last moment. That must not be lost.
+            self._take(*await asyncio.to_thread(self._read))
+            try:
+                keys = self._chosen(effect)
+                await asyncio.to_thread(self._write, keys)
+                error = ""
+            except ConfigError as reason:
+                error = str(reason)
+            except OSError as reason:
+                error = f"cannot write '{self._path}': {reason.strerror}"
+            else:
+                self._take(keys, "")
+        self._tell()
+        self._step(inputs.KeysChanged(effect.change_id, error))
+
+    def _write(self, keys: tuple[ClusterKey, ...]) -> None:
+        replace_file(Path(os.path.realpath(self._path)), keys_text(keys).encode(), MODE)
+
+    def _chosen(self, effect: effects.ChangeKeys) -> tuple[ClusterKey, ...]:
+        """Return the wanted keys. Raises ConfigError."""
+        known = {key.id: key for key in self._keys}
+        if effect.text:
+            given = parse_keys(effect.text.decode(errors="replace"), "the keys of another node")
+            known = {key.id: key for key in given} | known
+        if order([key.id for key in self._keys]) >= order(effect.ids) or not known.keys() >= set(effect.ids):
+            raise ConfigError("the cluster keys have changed meanwhile")
+        return tuple(known[each] for each in effect.ids)

@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The public addresses of this node's last run, on disk.
+
+A daemon that starts removes its public addresses from the host, because a killed one may have left them. An
+address that was not public in the last run cannot be such a leftover: it is the host's own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from ctdbpy.config.configuration import Configuration
+from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.schema.public_addresses import PublicAddress
+from ctdbpy.config.validation.plausibility import fixed_addresses
+from ctdbpy.errors import HostError
+from ctdbpy.host.files.atomic import replace_file
+
+_MODE: Final = 0o644
+
+
+class KnownAddresses:
+    """This node's file. Without one, as before the first start, any public address may be a leftover."""
+
+    def __init__(self, configuration: Configuration, pnn: int) -> None:
+        self._configuration = configuration
+        self._path = configuration.paths.state / f"public_addresses.{pnn}"
+        self._known = {each.address for each in configuration.public_addresses}
+
+    def begin(self) -> None:
+        """Note the addresses of this run. Raises HostError if the host would lose one of its own."""
+        try:
+            before = set(self._path.read_text(errors="replace").split())
+        except OSError:
+            before = None
+        if before is not None and (mistakes := fixed_addresses(self._configuration, before)):
+            raise HostError(f"cannot start: {mistakes[0]}")
+        if before != self._known:
+            self._write()
+
+    def add(self, addresses: Iterable[PublicAddress]) -> None:
+        """Note addresses that the node is about to use. Waits for the disk."""
+        # One that is on the host already is the host's own, and the node refuses it.
+        if new := {each for each in {one.address for one in addresses} - self._known if not host_has(each)}:
+            self._known |= new
+            self._write()
+
+    def _write(self) -> None:
+        try:
+            replace_file(self._path, "".join(f"{each}\n" for each in sorted(self._known)).encode(), _MODE)
+        except OSError:
+            # An outdated list could keep the next daemon from starting.
+            with suppress(OSError):
+                self._path.unlink()

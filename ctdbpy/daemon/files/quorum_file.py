@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The file that keeps the quorum agreement, so that it still binds this node after a restart."""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.core.quorum import Agreement, parse_agreement
+from ctdbpy.host.files.atomic import replace_file
+
+log = logging.getLogger("ctdbpy.daemon")
+
+_MODE: Final = 0o644
+_HEAD: Final = (
+    "# Kept by ctdbpyd: what nodes need in order to serve. See docs/operations.md before you remove it.\n"
+)
+
+
+class AgreementFile:
+    """This node's agreement file. It names the node's address: a file copied from another node is ignored."""
+
+    def __init__(self, state: Path, pnn: int, address: str) -> None:
+        self.path = state / f"quorum.{pnn}"
+        self._address = address
+
+    def read(self) -> Agreement | None:
+        """Return the agreement, or None if there is no valid one. Logs why a file is ignored."""
+        try:
+            lines = [line for line in self.path.read_text().splitlines() if not line.startswith("#")]
+        except FileNotFoundError:
+            return None
+        except (OSError, UnicodeDecodeError) as error:
+            log.warning("cannot use '%s', the next recovery writes it anew: %s", self.path, error)
+            return None
+        address, text = (*lines, "", "")[:2]
+        agreement = parse_agreement(text)
+        if agreement is None:
+            log.warning("'%s' is damaged; the next recovery writes it anew", self.path)
+        elif address != self._address:
+            log.warning("ignoring '%s': it belongs to the node at %s, not to this one", self.path, address)
+            return None
+        return agreement
+
+    def write(self, text: str) -> str:
+        """Replace the file. Returns why that failed, or "". Waits for the disk: call it in a thread."""
+        try:
+            replace_file(self.path, f"{_HEAD}{self._address}\n{text}\n".encode(), _MODE)
+        except OSError as error:
+            return f"'{self.path}': {error.strerror}"
+        return ""

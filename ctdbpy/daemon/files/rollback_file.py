@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The cluster file from before a change that is on trial. It is on disk, because the change may end the host.
+
+It lies beside the cluster file, and its name has the digest of the file on trial. So a file that was edited
+since is not replaced, and a rollback is a rename, which works on a full disk. It is empty if the node used
+upstream's files. The daemon that made it holds a lock on it.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from ctdbpy.host.files.atomic import put_in_place, replace_file, sync
+
+#: Suffix of a file that was rolled back. It may be the only copy of an administrator's edit.
+REJECTED_SUFFIX: Final = ".rejected"
+_BEFORE: Final = ".before-"
+
+
+class PreviousFile:
+    """What to put back in place of the cluster file. All methods raise OSError."""
+
+    def __init__(self, cluster: Path, text: str) -> None:
+        self._path = Path(os.path.realpath(cluster))
+        self._text = text
+        self._locked: list[BinaryIO] = []
+
+    def save(self, coming: bytes, mode: int) -> None:
+        """Write it to disk. Call this before the cluster file becomes `coming`."""
+        copy = _copy_for(self._path, coming)
+        replace_file(copy, self._text.encode(), mode)
+        self._locked.append(copy.open("rb"))
+        fcntl.flock(self._locked[-1], fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def restore(self) -> bool:
+        """Put it back. Returns False if no file was stored, or another one is there by now."""
+        try:
+            return _restore(self._path)
+        finally:
+            self.discard()
+
+    def discard(self) -> None:
+        """The file on trial stays."""
+        locked, self._locked = self._locked, []
+        for file in locked:
+            with file:
+                Path(file.name).unlink(missing_ok=True)
+        if locked:
+            sync(self._path.parent)
+
+
+def restore_at_start(cluster: Path) -> list[str]:
+    """Roll back a change during whose trial the daemon has ended. Returns warnings for the log."""
+    path = Path(os.path.realpath(cluster))
+    copies = list(path.parent.glob(f"{path.name}{_BEFORE}*"))
+    try:
+        if not copies or any(map(_is_locked, copies)):
+            return []
+        is_restored = _restore(path)
+        for copy in copies:
+            copy.unlink(missing_ok=True)
+    except OSError as error:
+        return [f"cannot roll back the last change of '{path}', which was not confirmed: {error}"]
+    text = f"the last change of '{path}' was rolled back: the daemon ended before it was confirmed"
+    return [text] if is_restored else []
+
+
+def _restore(path: Path) -> bool:
+    if not path.exists():
+        return False
+    data = path.read_bytes()
+    copy = _copy_for(path, data)
+    if not copy.exists() or copy.read_bytes() == data:
+        return False
+    with suppress(OSError):
+        replace_file(path.with_name(path.name + REJECTED_SUFFIX), data, path.stat().st_mode & 0o7777)
+    if copy.stat().st_size:
+        put_in_place(copy, path)
+    else:
+        path.unlink()
+    return True
+
+
+def _copy_for(path: Path, data: bytes) -> Path:
+    return path.with_name(f"{path.name}{_BEFORE}{hashlib.sha256(data).hexdigest()[:12]}")
+
+
+def _is_locked(copy: Path) -> bool:
+    with copy.open("rb") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False

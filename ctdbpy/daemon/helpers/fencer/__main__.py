@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Starts the fencer. The daemon runs `python -m ctdbpy.daemon.helpers.fencer FD`; FD is one end of a pair of stream sockets.
+
+Everything that needs files, modules or more memory happens before the loop begins: reading secrets, opening
+sockets, loading OpenSSL.
+"""
+
+from __future__ import annotations
+
+import functools
+import hmac
+import mmap
+import os
+import signal
+import socket
+import sys
+from collections.abc import Callable
+
+from ctdbpy.daemon.helpers.fencer.ciphers import BLOCK_BYTES, AesCbc
+from ctdbpy.daemon.helpers.fencer.devices import NetworkDevice
+from ctdbpy.daemon.helpers.fencer.handshake import receive
+from ctdbpy.daemon.helpers.fencer.ipc import TO_DAEMON, TO_FENCER, Hello, Note, pack
+from ctdbpy.daemon.helpers.fencer.loop import Loop
+from ctdbpy.daemon.helpers.fencer.memory import reserve
+from ctdbpy.daemon.helpers.fencer.shared_memory import MEMORY_BYTES, Mailbox
+from ctdbpy.errors import HostError
+from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, write_back_free
+
+
+def main(descriptor: int) -> int:
+    """Serve the daemon until it ends."""
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+    daemon = socket.socket(fileno=descriptor)
+    received = receive(daemon, 3)
+    if received is None:
+        return 0
+    hello, descriptors = received
+    assert isinstance(hello, Hello)
+    memory = mmap.mmap(descriptors[0], MEMORY_BYTES)
+    orders = Mailbox(memory, TO_FENCER, descriptors[1])
+    answers = Mailbox(memory, TO_DAEMON, descriptors[2])
+    cipher: Callable[[], AesCbc] = functools.cache(AesCbc)
+    devices = [NetworkDevice(device, cipher) for device in hello.devices]
+    if any(device.kind == "ipmi" for device in hello.devices):
+        _warm_up(cipher)
+    loop = Loop(daemon, orders, answers, devices)
+    reserve()
+    if hello.realtime:
+        for outcome in (lock_memory(), raise_priority(URGENT), write_back_free()):
+            answers.write(pack(Note(outcome.done, outcome.text)))
+    loop.run()
+    return 0
+
+
+def _warm_up(cipher: Callable[[], AesCbc]) -> None:
+    """Let OpenSSL load what it needs."""
+    try:
+        block = bytes(BLOCK_BYTES)
+        cipher().decrypt(block, block, cipher().encrypt(block, block, block))
+    except HostError:
+        # The first order reports it.
+        return
+    for digest in ("sha1", "sha256"):
+        hmac.digest(block, block, digest)
+
+
+if __name__ == "__main__":
+    # Exit without the interpreter's clean-up: there is nothing left to write.
+    os._exit(main(int(sys.argv[1])))

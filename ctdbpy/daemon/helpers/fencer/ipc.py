@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Messages between the daemon and the processes that fence: one by built-in devices, one by a shared disk.
+
+They are lines of JSON. The daemon first sends a `Hello` or `DiskHello` by their socket, with three file
+descriptors: memory, and an eventfd for each direction. All else goes through two `Mailbox`es in that memory.
+The daemon sends `Order`s and `Stop`s. The process answers each order with one `Answer`, and sends `Note`s for
+the log.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import asdict
+from enum import Enum
+from typing import Any, Final
+
+from ctdbpy.values import immutable
+
+#: Directions of the mailboxes.
+TO_FENCER: Final = 0
+TO_DAEMON: Final = 1
+
+
+class Deed(Enum):
+    """What a device is asked to do."""
+
+    OFF = "off"
+    ON = "on"
+    STATUS = "status"
+
+
+@immutable
+class Device:
+    """A built-in device, as `ctdbpy.daemon.helpers.fencer.devices` needs it.
+
+    options, secrets: pairs of a name and a value or file.
+    """
+
+    kind: str
+    target: str
+    options: tuple[tuple[str, str], ...] = ()
+    secrets: tuple[tuple[str, str], ...] = ()
+
+
+@immutable
+class Hello:
+    """The devices, which orders name by their position."""
+
+    devices: tuple[Device, ...]
+    realtime: bool = False
+
+
+@immutable
+class Order:
+    """Use a device."""
+
+    number: int
+    device: int
+    deed: Deed
+    limit_s: float
+
+
+@immutable
+class Stop:
+    """Give up an order. It is still answered."""
+
+    number: int
+
+
+@immutable
+class Answer:
+    """The end of an order: `state` is "on" or "off", or `error` says why that is not known."""
+
+    number: int
+    state: str = ""
+    error: str = ""
+
+
+@immutable
+class Note:
+    """A line for the log. done: what it reports has worked."""
+
+    done: bool
+    text: str
+
+
+@immutable
+class DiskHello:
+    """The shared disk of the disk heartbeat. An order's device is the number of a node.
+
+    A fourth file descriptor is that of the page with this node's lease.
+    """
+
+    path: str
+    pnn: int
+    realtime: bool = False
+
+
+@immutable
+class DiskTell:
+    """The node's state. nodes: how many blocks to read. still: it has given up records and addresses."""
+
+    nodes: int
+    still: bool
+
+
+@immutable
+class DiskEnd:
+    """The daemon shuts down in the orderly way."""
+
+
+@immutable
+class DiskWorked:
+    """All blocks were read and this node's block is written; or `error` says why not."""
+
+    error: str = ""
+
+
+@immutable
+class DiskSaw:
+    """The sight of another node has changed, to a value of `core.inputs.DiskSight`."""
+
+    pnn: int
+    sight: str
+
+
+Message = Hello | Order | Stop | Answer | Note | DiskHello | DiskTell | DiskEnd | DiskWorked | DiskSaw
+_KINDS: Final = {
+    kind.__name__: kind
+    for kind in (Hello, Order, Stop, Answer, Note, DiskHello, DiskTell, DiskEnd, DiskWorked, DiskSaw)
+}
+
+
+def pack(message: Message) -> bytes:
+    """A message as a line."""
+    data = asdict(message)
+    if isinstance(message, Order):
+        data["deed"] = message.deed.value
+    return json.dumps([type(message).__name__, data]).encode() + b"\n"
+
+
+def take(received: bytearray) -> Iterator[Message]:
+    """Remove and return all complete messages."""
+    while (end := received.find(b"\n")) >= 0:
+        kind, data = json.loads(received[:end])
+        del received[: end + 1]
+        yield _message(kind, data)
+
+
+def _message(kind: str, data: dict[str, Any]) -> Message:
+    if kind == Order.__name__:
+        data["deed"] = Deed(data["deed"])
+    elif kind == Hello.__name__:
+        data["devices"] = tuple(
+            Device(kind, target, tuple(map(tuple, options)), tuple(map(tuple, secrets)))
+            for kind, target, options, secrets in (each.values() for each in data["devices"])
+        )
+    message: Message = _KINDS[kind](**data)
+    return message

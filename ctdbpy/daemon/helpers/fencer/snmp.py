@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Speaks SNMP version 1 with a network power switch: reads and sets one number.
+
+Source: RFC 1157 (messages), X.690 (encoding).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import count
+from typing import Final
+
+from ctdbpy.daemon.helpers.fencer.device_protocol import DeviceError, Talk, exchange
+
+PORT: Final = 161
+
+_INTEGER, _OCTETS, _NULL, _OID, _SEQUENCE = 0x02, 0x04, 0x05, 0x06, 0x30
+_GET, _RESPONSE, _SET = 0xA0, 0xA2, 0xA3
+_VERSION_1: Final = 0
+_ERRORS: Final = {
+    1: "its answer would be too long",
+    2: "it has no such outlet, or is another model",
+    3: "it refuses this value",
+    4: "this community may only read",
+    5: "it has met an error of its own",
+}
+
+
+class Malformed(Exception):
+    """A datagram is not an SNMP message."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outlet:
+    """One outlet of a switch, as a `talks.Power`."""
+
+    community: bytes
+    status: str
+    control: str
+    is_off: int
+    turn_off: int
+    turn_on: int
+    _numbers: count[int]
+
+    def open(self) -> Talk[None]:
+        """SNMP has no sessions."""
+        yield from ()
+
+    def close(self) -> None:
+        """SNMP has no sessions."""
+
+    def is_on(self) -> Talk[bool]:
+        """Whether the outlet has power."""
+        value = yield from self._ask(_GET, self.status, None)
+        return value != self.is_off
+
+    def turn(self, *, on: bool) -> Talk[None]:
+        """Switch the outlet."""
+        yield from self._ask(_SET, self.control, self.turn_on if on else self.turn_off)
+
+    def _ask(self, kind: int, name: str, value: int | None) -> Talk[int]:
+        number = next(self._numbers)
+        request = message(self.community, kind, number, name, value)
+
+        def read(data: bytes) -> tuple[int, int | None] | None:
+            try:
+                found, error, answer = parse(data)
+            except Malformed:
+                return None
+            return (error, answer) if found == number else None
+
+        error, answer = yield from exchange(lambda: request, read)
+        if error:
+            raise DeviceError(_ERRORS.get(error, f"it reports the SNMP error {error}"))
+        if answer is None:
+            raise DeviceError("its answer is not a number: is it another model?")
+        return answer
+
+
+def message(community: bytes, kind: int, number: int, name: str, value: int | None) -> bytes:
+    """Pack a request about one object. A GET has no value."""
+    bound = _pack(_SEQUENCE, _name(name) + (_pack(_NULL, b"") if value is None else _integer(value)))
+    request = _integer(number) + _integer(0) + _integer(0) + _pack(_SEQUENCE, bound)
+    return _pack(_SEQUENCE, _integer(_VERSION_1) + _pack(_OCTETS, community) + _pack(kind, request))
+
+
+def parse(data: bytes) -> tuple[int, int, int | None]:
+    """Unpack a response: its number, its error, and the value if that is a number. Raises Malformed."""
+    body, rest = _take(data, _SEQUENCE)
+    if rest:
+        raise Malformed
+    _version, body = _take(body, _INTEGER)
+    _community, body = _take(body, _OCTETS)
+    response, _ = _take(body, _RESPONSE)
+    number, response = _take(response, _INTEGER)
+    error, response = _take(response, _INTEGER)
+    _index, response = _take(response, _INTEGER)
+    bounds, _ = _take(response, _SEQUENCE)
+    bound, _ = _take(bounds, _SEQUENCE)
+    _name, value = _take(bound, _OID)
+    is_number = value[:1] == bytes((_INTEGER,))
+    return (
+        _signed(number),
+        _signed(error),
+        _signed(_take(value, _INTEGER)[0]) if is_number else None,
+    )
+
+
+def _pack(tag: int, content: bytes) -> bytes:
+    length = len(content)
+    if length < 0x80:
+        return bytes((tag, length)) + content
+    size = length.to_bytes((length.bit_length() + 7) // 8, "big")
+    return bytes((tag, 0x80 | len(size))) + size + content
+
+
+def _integer(value: int) -> bytes:
+    return _pack(_INTEGER, value.to_bytes(value.bit_length() // 8 + 1, "big", signed=True))
+
+
+def _name(text: str) -> bytes:
+    first, second, *rest = (int(part) for part in text.strip(".").split("."))
+    packed = bytearray((first * 40 + second,))
+    for part in rest:
+        groups = [part & 0x7F]
+        while part := part >> 7:
+            groups.append(part & 0x7F | 0x80)
+        packed += bytes(reversed(groups))
+    return _pack(_OID, bytes(packed))
+
+
+def _take(data: bytes, tag: int) -> tuple[bytes, bytes]:
+    """The content of the first element, which has to have this tag, and the bytes after it."""
+    if len(data) < 2 or data[0] != tag:
+        raise Malformed
+    length, start = data[1], 2
+    if length & 0x80:
+        start += length & 0x7F
+        length = int.from_bytes(data[2:start], "big")
+    if start + length > len(data):
+        raise Malformed
+    return data[start : start + length], data[start + length :]
+
+
+def _signed(content: bytes) -> int:
+    return int.from_bytes(content, "big", signed=True)

@@ -1,0 +1,57 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The daemon's helper process for the storage driver: `python -m ctdbpy.daemon.helpers.storage_drivers FD`.
+
+Both sides send lines of JSON. The daemon first sends the setting, then requests: [number, method of `Driver`,
+arguments]. The answer is [number, error, result].
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import sys
+import threading
+from collections.abc import Sequence
+
+from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS, driver_of, options_of
+from ctdbpy.daemon.helpers.storage_drivers.cephfs import CephFs
+from ctdbpy.daemon.helpers.storage_drivers.driver import Driver
+from ctdbpy.daemon.helpers.storage_drivers.glusterfs import GlusterFs
+from ctdbpy.daemon.helpers.storage_drivers.program import Program
+from ctdbpy.errors import HostError
+
+
+def main() -> None:
+    """Answer requests until the daemon closes the socket."""
+    daemon = socket.socket(fileno=int(sys.argv[1]))
+    requests = map(json.loads, daemon.makefile("rb"))
+    driver = _driver(next(requests))
+    sending = threading.Lock()
+
+    def answer(number: int, method: str, arguments: Sequence[object]) -> None:
+        error, result = "", None
+        try:
+            result = getattr(driver, method)(*arguments)
+        except HostError as failure:
+            error = str(failure)
+        except Exception as failure:
+            # Such as an answer of the file system in a format that is new. The daemon must not wait for it.
+            error = f"{type(failure).__name__}: {failure}"
+        with sending:
+            daemon.sendall(json.dumps([number, error, result]).encode() + b"\n")
+
+    for request in requests:
+        threading.Thread(target=answer, args=request, daemon=True).start()
+    # Ceph's libraries would wait for their servers.
+    os._exit(0)
+
+
+def _driver(setting: str) -> Driver:
+    if driver_of(setting) == CEPHFS:
+        return CephFs(**options_of(setting))
+    return GlusterFs() if setting == GLUSTERFS else Program(setting.split())
+
+
+if __name__ == "__main__":
+    main()

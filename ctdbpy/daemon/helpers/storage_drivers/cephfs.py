@@ -1,0 +1,187 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The storage driver for CephFS: it evicts and blocklists all sessions from a lost node's address.
+
+The MDS then gives the node's capabilities and locks to others, and the OSDs refuse its writes.
+
+Source: "Ceph file system client eviction" in Ceph's manual; MDSRank::apply_blocklist.
+"""
+
+from __future__ import annotations
+
+import errno
+import importlib
+import json
+import os
+import re
+import select
+import site
+import threading
+import time
+from collections.abc import Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final, NamedTuple
+
+from ctdbpy.config.schema.storage import CEPHFS, mount_points
+from ctdbpy.daemon.helpers.storage_drivers.mount_probes import MountProbes
+from ctdbpy.errors import HostError
+
+#: The monitors store all evictions that arrive together in one round, and make about one round a second.
+_PARALLEL_MAX: Final = 256
+#: In these states an MDS has loaded its sessions.
+_HAS_SESSIONS: Final = ("up:reconnect", "up:rejoin", "up:clientreplay", "up:active", "up:stopping")
+#: An MDS ends blocklisted sessions by itself. Asking it to takes another round, so it first gets this time.
+_NOTICE_S: Final = 0.3
+#: A session keeps its locks until the MDS has journalled its end, which may wait for a lost OSD.
+_JOURNAL_S: Final = 5.0
+_POLL_S: Final = 0.05
+#: Finds the host in "v1:10.0.0.1:0/123" and in "[fd00::1]:0/123".
+_HOST: Final = re.compile(r"(?:(\d+(?:\.\d+){3})|\[([0-9a-f:.]+)\]):\d+/")
+_TIMEOUTS: Final = {"client_mount_timeout": "15", "rados_mon_op_timeout": "15"}
+#: What ceph-fuse and the kernel answer after an eviction.
+_EVICTED: Final = (errno.ESHUTDOWN, errno.ENOTCONN, errno.EACCES, errno.EIO)
+
+
+class _Session(NamedTuple):
+    fs: str
+    mds: str
+    client_id: int
+    address: str
+
+
+class CephFs:
+    """Keeps connections to the monitors and to each active MDS. It has no session of its own."""
+
+    def __init__(self, user: str = "admin", conf: str = "", fs: str = "") -> None:
+        self._user = user.removeprefix("client.")
+        self._conf = conf
+        self._fs = fs
+        self._connecting = threading.Lock()
+        self._rados: Any = None
+        self._cephfs: Any = None
+        self._probes = MountProbes(CEPHFS, _probe)
+        #: The file systems in which this host has had sessions.
+        self._used: frozenset[str] = frozenset()
+
+    def prepare(self) -> list[str]:
+        own = self._connect()
+        sessions = self._sessions(own)
+        if not sessions and mount_points(CEPHFS):
+            raise HostError(f"CephFS is mounted, but has no session from this host's address {own[0]}")
+        self._used |= {each.fs for each in sessions}
+        return own
+
+    def disconnect(self, private: str, addresses: Sequence[str]) -> None:
+        """Only Ceph's monitors can give up on a server."""
+
+    def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
+        hosts = addresses or [private]
+        if shared := set(hosts).intersection(self._connect()):
+            raise HostError(f"Ceph sees node {pnn} and this node at the same address, {min(shared)}")
+        sessions = self._sessions(hosts)
+        if not (sessions or addresses):
+            raise HostError(f"node {pnn} has not told its address for Ceph, and {private} has no session")
+        with ThreadPoolExecutor(_PARALLEL_MAX) as pool:
+            list(pool.map(self._blocklist, {each.address for each in sessions}))
+            left = self._wait_for_end(sessions, hosts, _NOTICE_S)
+            list(pool.map(self._evict, left))
+        done = f"sessions from {', '.join(hosts)} evicted: {len({each.client_id for each in sessions})}"
+        if self._wait_for_end(left, hosts, _JOURNAL_S):
+            return f"{done}; the MDS has not freed their locks yet, so NFSv4 clients may lose theirs"
+        return done
+
+    def probe(self) -> dict[str, str | None]:
+        return self._probes.run()
+
+    def _connect(self) -> list[str]:
+        """Returns this host's addresses, as the monitors see them."""
+        with self._connecting:
+            if self._rados is None:
+                rados, cephfs = _import("rados"), _import("cephfs")
+                try:
+                    cluster = rados.Rados(rados_id=self._user, conffile=self._conf, conf=_TIMEOUTS)
+                    cluster.connect()
+                    client = cephfs.LibCephFS(rados_inst=cluster)
+                    client.init()
+                except (rados.Error, cephfs.Error) as error:
+                    raise HostError(f"cannot connect to Ceph as 'client.{self._user}': {error}") from None
+                self._rados, self._cephfs = cluster, client
+        return hosts_in(self._rados.get_addrs())
+
+    def _sessions(self, hosts: Collection[str]) -> list[_Session]:
+        """The sessions from these hosts. Raises HostError unless all can be found."""
+        return [
+            _Session(fs, mds, session["id"], session["inst"].split()[-1])
+            for fs, mds in serving_mds(self._ask("", "fs dump"), self._fs, self._used)
+            for session in self._ask(mds, "session ls")
+            if session["state"] != "closed" and any(host in hosts for host in hosts_in(session["inst"]))
+        ]
+
+    def _wait_for_end(
+        self, sessions: Collection[_Session], hosts: Collection[str], timeout_s: float
+    ) -> set[_Session]:
+        """Returns the sessions that are left."""
+        left, until_s = set(sessions), time.monotonic() + timeout_s
+        while left and (left := left.intersection(self._sessions(hosts))) and time.monotonic() < until_s:
+            select.select([], [], [], _POLL_S)
+        return left
+
+    def _blocklist(self, address: str) -> None:
+        self._ask("", "osd blocklist", blocklistop="add", addr=address)
+
+    def _evict(self, session: _Session) -> None:
+        self._ask(session.mds, "session evict", filters=[f"id={session.client_id}"])
+
+    def _ask(self, mds: str, prefix: str, **arguments: object) -> Any:
+        """Send a command to the MDS with this gid, or with "" to the monitors."""
+        command = json.dumps({"prefix": prefix, "format": "json", **arguments})
+        status, answer, text = (
+            self._cephfs.mds_command(mds, command, b"") if mds else self._rados.mon_command(command, b"")
+        )
+        if status:
+            raise HostError(f"Ceph refuses '{prefix}': {text or os.strerror(abs(status))}")
+        return json.loads(answer) if answer.strip() else None
+
+
+def hosts_in(text: str) -> list[str]:
+    """The IP addresses in one or several of Ceph's entity addresses."""
+    return sorted({four or six for four, six in _HOST.findall(text)})
+
+
+def serving_mds(dump: Any, name: str, used: Collection[str] = ()) -> list[tuple[str, str]]:
+    """File system and gid of each rank of one file system, or with "" of all.
+
+    Raises HostError if a rank is down, unless only other file systems are known to be `used`.
+    """
+    maps = [each["mdsmap"] for each in dump["filesystems"] if name in ("", each["mdsmap"]["fs_name"])]
+    if not maps:
+        raise HostError(f"Ceph has no file system{f' {name!r}' if name else ''}")
+    gids = []
+    for mdsmap in maps:
+        ready = {mds["rank"]: mds["gid"] for mds in mdsmap["info"].values() if mds["state"] in _HAS_SESSIONS}
+        missing = set(mdsmap["in"]) - ready.keys()
+        if missing and (not used or mdsmap["fs_name"] in used):
+            raise HostError(f"rank {min(missing)} of file system {mdsmap['fs_name']!r} has no active MDS")
+        gids += [(mdsmap["fs_name"], str(gid)) for gid in ready.values()]
+    return gids
+
+
+def _probe(place: str) -> str:
+    try:
+        # The client asks the MDS for this attribute, whatever it has cached.
+        os.getxattr(place, "ceph.dir.rbytes")
+    except OSError as error:
+        if error.errno in _EVICTED:
+            return (
+                f"cannot use CephFS at '{place}': {error.strerror}; it has probably evicted this node: "
+                "unmount it with 'umount -l' and mount it again, or reboot"
+            )
+    return ""
+
+
+def _import(name: str) -> Any:
+    # The daemon starts its helpers without site-packages.
+    site.main()
+    try:
+        return importlib.import_module(name)
+    except ImportError:
+        raise HostError(f"Python has no module '{name}'; install python3-cephfs") from None

@@ -1,0 +1,43 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Tries each mount of a file system. One that hangs delays neither the others nor its own successor."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from typing import Final
+
+from ctdbpy.config.schema.mounts import MOUNTS
+from ctdbpy.config.schema.storage import mount_points
+
+TIMEOUT_S: Final = 2.0
+
+
+class MountProbes:
+    """`probe` gets a mount point, and returns why it does not work, or ""."""
+
+    def __init__(self, driver: str, probe: Callable[[str], str]) -> None:
+        self._driver = driver
+        self._probe = probe
+        self._table = b""
+        self._probes: dict[str, Future[str]] = {}
+
+    def run(self) -> dict[str, str | None]:
+        """As `Driver.probe`."""
+        if (table := MOUNTS.read_bytes()) != self._table:
+            self._table, self._probes = table, {}
+        places = mount_points(self._driver)
+        # The answer to an earlier probe may be from before an eviction, so it does not count.
+        new = {each: self._start(each) for each in places if not self._hangs(each)}
+        self._probes |= new
+        done = wait(new.values(), TIMEOUT_S).done
+        return {each: new[each].result() if new.get(each) in done else None for each in places}
+
+    def _hangs(self, place: str) -> bool:
+        return place in self._probes and not self._probes[place].done()
+
+    def _start(self, place: str) -> Future[str]:
+        answer: Future[str] = Future()
+        threading.Thread(target=lambda: answer.set_result(self._probe(place)), daemon=True).start()
+        return answer

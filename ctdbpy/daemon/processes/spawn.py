@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Starts the daemon's helper processes: same interpreter, same package, connected by a socket pair."""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import socket
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+
+import ctdbpy
+from ctdbpy.errors import HostError
+from ctdbpy.host.process.children import Child, Children
+from ctdbpy.host.process.package_snapshot import OwnBuild
+
+log = logging.getLogger("ctdbpy.daemon")
+
+
+def keep_own_build(directories: Iterable[Path]) -> Callable[[], None]:
+    """Make all helpers run this daemon's release, even after an upgrade. Returns the function that cleans up.
+
+    Lock the pid file before: no other daemon may use these directories.
+    """
+    try:
+        build = OwnBuild.keep(directories)
+    except HostError as error:
+        log.warning(
+            "%s; restart ctdbpyd at once after each upgrade, because helpers of another release "
+            "may not understand it",
+            error,
+        )
+        return lambda: None
+    log.info("helper processes run from '%s', so upgrades do not change them", build.root)
+    return build.remove
+
+
+def start_helper(
+    children: Children,
+    module: str,
+    *,
+    death_signal: signal.Signals = signal.SIGKILL,
+    environ: Mapping[str, str] | None = None,
+) -> tuple[Child, socket.socket]:
+    """Start `python -m module 0`. Returns it and our end of its socket, non-blocking. Raises HostError.
+
+    environ: Variables in addition to the daemon's.
+
+    The helper gets its end as standard input. `select` in the helper takes only descriptors below 1024, and a
+    daemon with a thousand clients has none of these free.
+    """
+    # Import nothing from the working directory (-P) or from site-packages (-S): helpers need only the
+    # daemon's own package, which PYTHONPATH has.
+    argv = (sys.executable, "-S", "-P", "-m", module, "0")
+    environ = {**os.environ, **(environ or {}), "PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
+    try:
+        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
+    except OSError as error:
+        raise HostError(f"cannot start '{module}': {error.strerror}") from error
+    with theirs:
+        try:
+            child = children.spawn(
+                argv, environ=environ, stdin=theirs.fileno(), stdout=None, death_signal=death_signal
+            )
+        except OSError as error:
+            ours.close()
+            raise HostError(f"cannot start '{module}': {error.strerror}") from error
+        except HostError:
+            ours.close()
+            raise
+    ours.setblocking(False)
+    return child, ours

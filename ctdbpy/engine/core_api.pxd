@@ -1,0 +1,15 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+# The methods of `core.ports.Records`, except those that open files.
+
+from libc.stdint cimport uint32_t
+
+from ctdbpy.engine.engine_types cimport Db
+from ctdbpy.engine.sites cimport Sites
+
+cdef class RecordsPort(Sites):
+    cdef dict tdbs          # db_id -> Tdb: keeps the handles open that the C++ side points to
+    cdef dict trackings     # db_id -> Tdb of the read-only tracking file
+
+    cdef Db *need(self, uint32_t db_id) except NULL
+    cdef unpark(self, Db *db)
+    cdef unpark_all(self)

@@ -1,0 +1,19 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+# Controls that clients send to other nodes, passed on without Python.
+
+from libc.stdint cimport uint32_t, uint64_t
+from libcpp cimport bool as cbool
+from libcpp.map cimport map as ordered_map
+
+from ctdbpy.engine.fast_controls cimport Answers
+from ctdbpy.engine.engine_types cimport Conn, Relay
+
+cdef class Relays(Answers):
+    cdef ordered_map[uint32_t, Relay] relays       # by the reqid of the packet to the other node
+    cdef uint32_t last_reqid
+    cdef uint64_t relay_limit_us
+
+    cdef cbool relay(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil
+    cdef void relayed(self, uint32_t pnn, const char *p, size_t n) noexcept nogil
+    cdef void fail_relay(self, Relay *relay, const char *why) noexcept nogil
+    cdef uint32_t new_reqid(self) noexcept nogil

@@ -1,0 +1,141 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+# distutils: language = c++
+# cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
+"""Questions of clients about processes on other nodes, passed on without Python.
+
+When several nodes have a file open, smbd asks for each of the other processes if it still exists, with nearly
+every open, close and lock. The request ids of these packets have their highest bit set. The core uses only
+lower ones, so the answers are told apart.
+
+Source: docs/reference 5.7.
+"""
+
+from cython.operator cimport dereference, postincrement
+from libc.stdint cimport uint32_t, uint64_t
+from libc.string cimport memcpy, strlen
+from libcpp cimport bool as cbool
+
+from ctdbpy.engine.fast_controls cimport Answers
+from ctdbpy.engine.engine_types cimport CONN_CLIENT, Conn, Relay, load32, store32
+from ctdbpy.engine.fields cimport (
+    AT_BODY, AT_CONTROL_CLIENT_ID, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_DESTNODE,
+    AT_REPLY_DATALEN, AT_REPLY_ERRORLEN, AT_REPLY_STATUS, AT_REQID,
+)
+
+cdef enum:
+    OP_REQ_CONTROL = 7
+    CONTROL_DATA = 60
+    REPLY_CONTROL_DATA = 44
+    CONTROL_NOREPLY = 1
+    CHECK_PID_SRVID = 151
+    NODE_DISCONNECTED = 0x01
+    # More than that go through the core.
+    RELAYS_MAX = 100000
+
+cdef uint32_t RELAYED = 0x80000000
+cdef uint32_t FAILED = 0xFFFFFFFF
+
+
+cdef class Relays(Answers):
+    """Controls that wait for the answer of another node."""
+
+    def __cinit__(self):
+        self.relay_limit_us = 60 * 1000000
+
+    cdef void client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
+        cdef uint32_t pnn = load32(p + AT_DESTNODE)
+        if pnn < self.node_flags.size() and pnn != self.pnn and self.relay(conn, pnn, p, n):
+            return
+        Answers.client_control(self, conn, p, n)
+
+    cdef cbool relay(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil:
+        """Send a client's control to another node. False if the core has to do it, or to refuse it."""
+        cdef Relay *relay
+        cdef uint32_t reqid
+        cdef char *q
+        if n < CONTROL_DATA or load32(p + AT_CONTROL_OPCODE) != CHECK_PID_SRVID \
+                or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA \
+                or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY or self.node_flags[pnn] & NODE_DISCONNECTED \
+                or not self.reachable(pnn) or self.relays.size() >= RELAYS_MAX:
+            return False
+        if pnn < self.far.size() and self.far[pnn]:
+            # If the link to another site breaks, the core has to decide on the answer.
+            return False
+        reqid = self.new_reqid()
+        q = self.packet_to_node(pnn, OP_REQ_CONTROL, n, reqid, self.pnn)
+        if q == NULL:
+            return False
+        memcpy(q + AT_BODY, p + AT_BODY, n - AT_BODY)
+        store32(q + AT_CONTROL_CLIENT_ID, conn.id)
+        relay = &self.relays[reqid]
+        relay.pnn = pnn
+        relay.client_id = conn.id
+        relay.reqid = load32(p + AT_REQID)
+        relay.due_us = self.now_us + self.relay_limit_us
+        return True
+
+    cdef uint32_t new_reqid(self) noexcept nogil:
+        """The id for a control whose answer the engine handles itself."""
+        self.last_reqid = (self.last_reqid + 1) | RELAYED
+        return self.last_reqid
+
+    cdef void node_reply(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
+        if load32(p + AT_REQID) & RELAYED:
+            self.relayed(pnn, p, n)
+        else:
+            Answers.node_reply(self, pnn, p, n)
+
+    cdef void relayed(self, uint32_t pnn, const char *p, size_t n) noexcept nogil:
+        """Give another node's answer to the client that has asked. It may come too late for that."""
+        cdef Conn *conn
+        cdef char *q
+        cdef uint32_t datalen = load32(p + AT_REPLY_DATALEN), errorlen = load32(p + AT_REPLY_ERRORLEN)
+        it = self.relays.find(load32(p + AT_REQID))
+        if it == self.relays.end() or dereference(it).second.pnn != pnn:
+            return
+        if <uint64_t>datalen + errorlen > n - REPLY_CONTROL_DATA:
+            self.fail_relay(&dereference(it).second, b"the answer is shorter than its fields")
+        else:
+            conn = self.client(dereference(it).second.client_id)
+            if conn != NULL:
+                q = self.reply_to(conn, dereference(it).second.reqid, load32(p + AT_REPLY_STATUS), datalen, errorlen)
+                if q != NULL:
+                    memcpy(q, p + REPLY_CONTROL_DATA, datalen + errorlen)
+        self.relays.erase(it)
+
+    cdef void fail_relay(self, Relay *relay, const char *why) noexcept nogil:
+        cdef Conn *conn = self.client(relay.client_id)
+        cdef char *q
+        if conn != NULL:
+            q = self.reply_to(conn, relay.reqid, FAILED, 0, strlen(why))
+            if q != NULL:
+                memcpy(q, why, strlen(why))
+
+    cdef void forget(self, Conn *conn) noexcept nogil:
+        Answers.forget(self, conn)
+        if conn.kind == CONN_CLIENT:
+            return
+        it = self.relays.begin()
+        while it != self.relays.end():
+            if dereference(it).second.pnn == conn.pnn:
+                self.fail_relay(&dereference(it).second, b"node is disconnected")
+                it = self.relays.erase(it)
+            else:
+                postincrement(it)
+
+    # -- time --------------------------------------------------------------------
+
+    cdef void run_timers(self) noexcept nogil:
+        # They are in the order in which they were sent, except when the numbers begin anew.
+        while not self.relays.empty() and dereference(self.relays.begin()).second.due_us <= self.now_us:
+            self.fail_relay(&dereference(self.relays.begin()).second, b"ctdb_control timed out")
+            self.relays.erase(self.relays.begin())
+        Answers.run_timers(self)
+
+    cdef uint64_t next_due_us(self) noexcept nogil:
+        cdef uint64_t due = Answers.next_due_us(self)
+        if self.relays.empty():
+            return due
+        if due == 0:
+            return dereference(self.relays.begin()).second.due_us
+        return min(due, dereference(self.relays.begin()).second.due_us)

@@ -1,0 +1,330 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+# distutils: language = c++
+# cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
+"""Queues of packets that wait for a chain lock, for a time, or for the end of a recovery.
+
+If the chain lock for a key is taken, the packets for this key queue in order of arrival. The engine tries the
+lock again after 50 us, then less and less often, down to once per millisecond. After 4 ms it asks for a
+waiter process (upcall LOCK_WAIT), and itself tries only every 20 ms. Queued packets count towards limits, one
+for each client and one for all nodes together, so that no sender can fill the memory.
+"""
+
+from cython.operator cimport dereference, preincrement
+from libc.stdint cimport uint32_t, uint64_t
+from libc.stdio cimport snprintf
+from libc.string cimport strlen
+from libcpp cimport bool as cbool
+from libcpp.deque cimport deque
+from libcpp.pair cimport pair
+from libcpp.string cimport string
+from libcpp.vector cimport vector
+
+from ctdbpy.engine.connections cimport UPCALL_COMPLAINT, UPCALL_LOCK_DROPPED, UPCALL_LOCK_WAIT
+from ctdbpy.engine.engine_types cimport Conn, Db, KeyWait, Queued, lock_bucket
+from ctdbpy.engine.hot_records cimport Relief
+
+cdef enum:
+    CALLS_PER_CLIENT = 20000
+    FIRST_RETRY_US = 50
+    LAST_RETRY_US = 1000
+    ASK_WAITER_AFTER_US = 4000
+    RETRY_ASKED_US = 20000
+    FAILED_RETRY_US = 1000000
+    LATE_US = 100000
+    # Memory that a queued packet takes besides its bytes, so that small packets count, too.
+    PACKET_OVERHEAD = 256
+
+cdef size_t BYTES_PER_CLIENT = 256 << 20
+cdef size_t BYTES_OF_NODES = 512 << 20
+
+
+cdef class Waiting(Relief):
+    """Queues of packets and their timers."""
+
+    cdef cbool not_serving(self, Db *db) noexcept nogil:
+        """True while no call may use this database: it is frozen, or in recovery, or this node has no lease.
+
+        Packets for it are parked until it may be used again.
+        """
+        return self.recovering or self.withheld or db.frozen or db.generation != self.generation
+
+    # -- queues --------------------------------------------------------------
+
+    cdef cbool may_wait(self, Conn *conn, size_t n) noexcept nogil:
+        """True if a client may have one more waiting call of n bytes. Otherwise its connection ends."""
+        if conn.waiting >= CALLS_PER_CLIENT:
+            self.end(conn, b"it has more than 20000 calls waiting")
+            return False
+        if conn.waiting_bytes + n > BYTES_PER_CLIENT:
+            self.end(conn, b"its waiting calls are longer than the limit of 256 MiB")
+            return False
+        return True
+
+    cdef void enqueue(self, deque[Queued] *queue, uint32_t client_id, const char *p, size_t n) noexcept nogil:
+        """Queue a packet, if the limits allow it."""
+        cdef Conn *conn
+        if client_id != 0:
+            conn = self.client(client_id)
+            if conn == NULL or not self.may_wait(conn, n):
+                return
+            conn.waiting += 1
+            conn.waiting_bytes += n
+        else:
+            if self.node_waiting_bytes + n + PACKET_OVERHEAD > BYTES_OF_NODES:
+                # The dropped packet may contain a record. The complaint starts a recovery, which
+                # finds the record again.
+                self.counters.dropped += 1
+                if self.now_us >= self.complained_us:
+                    self.complained_us = self.now_us + 1000000
+                    self.upcall(UPCALL_COMPLAINT, 0, self.pnn, b"dmaster", 7)
+                return
+            self.node_waiting_bytes += n + PACKET_OVERHEAD
+        queue.emplace_back()
+        queue.back().client_id = client_id
+        queue.back().bytes.assign(p, n)
+
+    cdef void dequeued(self, uint32_t client_id, size_t n) noexcept nogil:
+        """Subtract a packet of n bytes from the limits: it leaves its queue."""
+        cdef Conn *conn
+        if client_id == 0:
+            self.node_waiting_bytes -= n + PACKET_OVERHEAD
+            return
+        conn = self.client(client_id)
+        if conn != NULL and conn.waiting > 0:
+            conn.waiting -= 1
+            conn.waiting_bytes -= n
+
+    cdef void move_all(self, deque[Queued] *source, deque[Queued] *target) noexcept nogil:
+        """Append all packets of one queue to another, in order."""
+        while not source.empty():
+            target.emplace_back()
+            target.back().client_id = source.front().client_id
+            target.back().bytes.swap(source.front().bytes)
+            source.pop_front()
+
+    cdef void drop_all(self, deque[Queued] *queue) noexcept nogil:
+        while not queue.empty():
+            self.dequeued(queue.front().client_id, queue.front().bytes.size())
+            queue.pop_front()
+
+    cdef void replay(self, deque[Queued] *queue) noexcept nogil:
+        """Handle all packets of a queue, in order. A packet that still has to wait is queued anew."""
+        cdef deque[Queued] packets
+        cdef Queued *first
+        packets.swap(queue[0])
+        while not packets.empty():
+            first = &packets.front()
+            self.dequeued(first.client_id, first.bytes.size())
+            if first.client_id == 0 or self.client(first.client_id) != NULL:
+                self.handle(first.client_id, <char *>first.bytes.data(), first.bytes.size(), False)
+            packets.pop_front()
+
+    cdef void replay_late(self) noexcept nogil:
+        """Have the packets in self.late handled LATE_US from now, unless a time is set already."""
+        if self.late_us == 0 and not self.late.empty():
+            self.late_us = self.now_us + LATE_US
+
+    # -- one packet --------------------------------------------------------------
+
+    cdef int handle(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
+        """Handle a packet and return a `Verdict`. Defined by subclasses.
+
+        client_id: the client that sent it, 0 for a node. queued: it is in the queue of its key already. If it
+        is not and has to wait, this puts it into a queue.
+        """
+        return DONE
+
+    cdef cbool must_wait(self, Db *db, const char *key, uint32_t keylen, uint32_t client_id, const char *p,
+                         size_t n) noexcept nogil:
+        """Queue a packet if others wait for the same key; True if it was queued.
+
+        A local client's packet does not queue if the others only wait for the end of the record's hold time,
+        because the record is held for local clients.
+        """
+        cdef KeyWait *wait
+        if db.waits.empty():
+            return False
+        self.keybuf.assign(key, keylen)
+        it = db.waits.find(self.keybuf)
+        if it == db.waits.end():
+            return False
+        wait = dereference(it).second
+        if wait.holding and client_id != 0:
+            return False
+        self.enqueue(&wait.packets, client_id, p, n)
+        return True
+
+    cdef int waits(self, Db *db, const char *key, uint32_t keylen, int verdict, uint32_t client_id,
+                   const char *p, size_t n, cbool queued) noexcept nogil:
+        """Queue a packet whose verdict is not DONE, unless it is queued already. Returns the verdict."""
+        cdef KeyWait *wait
+        if verdict == DONE or queued:
+            return verdict
+        self.keybuf.assign(key, keylen)
+        it = db.waits.find(self.keybuf)
+        if it != db.waits.end():
+            self.enqueue(&dereference(it).second.packets, client_id, p, n)
+            return verdict
+        wait = new KeyWait()
+        wait.db_id = db.db_id
+        wait.key = self.keybuf
+        self.enqueue(&wait.packets, client_id, p, n)
+        db.waits[wait.key] = wait
+        self.schedule(db, wait, verdict)
+        return verdict
+
+    cdef void schedule(self, Db *db, KeyWait *wait, int verdict) noexcept nogil:
+        """Set the time at which a queue is tried again. The verdict says why it waits."""
+        self.unschedule(wait)
+        wait.holding = verdict == HOLD
+        if verdict == LOCKED:
+            self.lock_wanted(db, wait)
+        else:
+            self.lock_had(db, wait)
+            if verdict == HOLD:
+                wait.due_us = self.hold_until_us
+                db.stats.holds += 1
+            else:
+                wait.due_us = self.now_us + FAILED_RETRY_US
+                if self.now_us >= self.complained_us:
+                    self.complained_us = self.now_us + 1000000
+                    self.complain(b"unstorable", db, self.pnn)
+        self.timers.insert(pair[uint64_t, KeyWait_ptr](wait.due_us, wait))
+        wait.in_timers = True
+
+    cdef void unschedule(self, KeyWait *wait) noexcept nogil:
+        if not wait.in_timers:
+            return
+        wait.in_timers = False
+        it = self.timers.find(wait.due_us)
+        while it != self.timers.end() and dereference(it).first == wait.due_us:
+            if dereference(it).second == wait:
+                self.timers.erase(it)
+                return
+            preincrement(it)
+
+    # -- the wait for one lock ------------------------------------------------------
+
+    cdef void lock_wanted(self, Db *db, KeyWait *wait) noexcept nogil:
+        """Note that the chain was locked, and set the time of the next try.
+
+        After ASK_WAITER_AFTER_US it also asks for a waiter process, which would not get the free areas sooner.
+        """
+        cdef uint64_t delay_us
+        if wait.attempts == 0:
+            wait.since_us = self.now_us
+            self.counters.lock_calls += 1
+            self.counters.lock_pending += 1
+            db.stats.lock_calls += 1
+            db.stats.lock_pending += 1
+        delay_us = <uint64_t>FIRST_RETRY_US << (wait.attempts if wait.attempts < 6 else 6)
+        if delay_us > LAST_RETRY_US:
+            delay_us = LAST_RETRY_US
+        wait.attempts += 1
+        if not wait.asked and not self.crowded and self.now_us - wait.since_us >= ASK_WAITER_AFTER_US:
+            wait.asked = True
+            self.counters.lock_current += 1
+            db.stats.lock_current += 1
+            self.upcall(UPCALL_LOCK_WAIT, wait.db_id, 0, wait.key.data(), wait.key.size())
+        wait.due_us = self.now_us + (RETRY_ASKED_US if wait.asked else delay_us)
+
+    cdef void lock_had(self, Db *db, KeyWait *wait) noexcept nogil:
+        """End the wait for a lock that was taken or is not needed any more, and count how long it took."""
+        cdef double waited_s
+        if wait.asked:
+            self.lock_dropped(db, wait)
+            self.upcall(UPCALL_LOCK_DROPPED, wait.db_id, 0, wait.key.data(), wait.key.size())
+        if wait.attempts == 0:
+            return
+        wait.attempts = 0
+        waited_s = <double>(self.now_us - wait.since_us) / 1e6
+        self.counters.lock_pending -= 1
+        self.counters.lock_latency.add(waited_s)
+        self.counters.lock_buckets[lock_bucket(waited_s)] += 1
+        db.stats.lock_pending -= 1
+        db.stats.lock_latency.add(waited_s)
+        db.stats.lock_buckets[lock_bucket(waited_s)] += 1
+        self.took(b"slow lock %llu", db.db_id, self.now_us - wait.since_us)
+
+    cdef void lock_dropped(self, Db *db, KeyWait *wait) noexcept nogil:
+        """Note that no waiter process is busy with this key any more."""
+        if wait.asked:
+            wait.asked = False
+            self.counters.lock_current -= 1
+            db.stats.lock_current -= 1
+
+    cdef void run_wait(self, Db *db, KeyWait *wait) noexcept nogil:
+        """Handle the queued packets of one key until one has to wait again. An empty queue is freed."""
+        cdef int verdict
+        cdef Queued packet
+        self.unschedule(wait)
+        while not wait.packets.empty():
+            # The packet keeps its place in the queue, so that packets that arrive for this key
+            # meanwhile wait behind it.
+            packet.client_id = wait.packets.front().client_id
+            packet.bytes.swap(wait.packets.front().bytes)
+            verdict = DONE
+            if packet.client_id == 0 or self.client(packet.client_id) != NULL:
+                verdict = self.handle(packet.client_id, <char *>packet.bytes.data(), packet.bytes.size(), True)
+            if verdict != DONE:
+                wait.packets.front().bytes.swap(packet.bytes)
+                self.schedule(db, wait, verdict)
+                return
+            wait.packets.pop_front()
+            self.dequeued(packet.client_id, packet.bytes.size())
+            self.lock_had(db, wait)
+        self.drop_wait(db, wait)
+
+    cdef void drop_wait(self, Db *db, KeyWait *wait) noexcept nogil:
+        """Delete the queue of a key and all packets in it."""
+        self.unschedule(wait)
+        self.lock_had(db, wait)
+        self.drop_all(&wait.packets)
+        db.waits.erase(wait.key)
+        del wait
+
+    # -- timers ------------------------------------------------------------------
+
+    cdef void run_timers(self) noexcept nogil:
+        """Try all queues that are due. `run_wait` sets a later time for those that still have to wait."""
+        cdef KeyWait *wait
+        cdef Db *db
+        cdef vector[KeyWait_ptr] due
+        cdef size_t i
+        while not self.timers.empty():
+            it = self.timers.begin()
+            if dereference(it).first > self.now_us:
+                break
+            wait = dereference(it).second
+            wait.in_timers = False
+            self.timers.erase(it)
+            due.push_back(wait)
+        for i in range(due.size()):
+            db = self.db(due[i].db_id)
+            if db != NULL:
+                self.run_wait(db, due[i])
+        if not self.late.empty() and self.now_us >= self.late_us:
+            self.late_us = 0
+            self.replay(&self.late)
+
+    cdef uint64_t next_due_us(self) noexcept nogil:
+        """Time at which `run_timers` has something to do; 0 for never."""
+        cdef uint64_t due = 0
+        if not self.timers.empty():
+            due = dereference(self.timers.begin()).first
+        if not self.late.empty() and (due == 0 or self.late_us < due):
+            due = self.late_us
+        return due
+
+    cdef void took(self, const char *words, uint32_t db_id, uint64_t took_us) noexcept nogil:
+        """Tell the core of something that has taken longer than LogLatencyMs, if that is set."""
+        cdef char text[40]
+        if self.log_latency_us and took_us > self.log_latency_us:
+            snprintf(text, sizeof(text), words, <unsigned long long>took_us)
+            self.upcall(UPCALL_COMPLAINT, db_id, self.pnn, text, strlen(text))
+
+    cdef void complain(self, const char *what, Db *db, uint32_t pnn) noexcept nogil:
+        """Report a fault to the core; `engine.COMPLAINT` lists the texts for `what`."""
+        cdef string text
+        text.assign(what)
+        self.upcall(UPCALL_COMPLAINT, db.db_id, pnn, text.data(), text.size())

@@ -1,0 +1,149 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+# distutils: language = c++
+# cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
+"""What the core asks of the engine in a cluster over several sites. `core.ports.Records` describes each call.
+
+Source: docs/decisions/020.
+"""
+
+from cython.operator cimport dereference, preincrement
+from libc.stdint cimport uint32_t, uint64_t
+from libcpp cimport bool as cbool
+from libcpp.deque cimport deque
+from libcpp.string cimport string
+
+from ctdbpy.engine.calls cimport OP_REPLY_DMASTER
+from ctdbpy.engine.engine_types cimport Db, Header, Pending, Queued, store32
+from ctdbpy.engine.file_locks cimport FileLocks
+from ctdbpy.engine.records cimport RECORD_FOUND, RECORD_UNREADABLE
+from ctdbpy.store.storing cimport MIGRATED_WITH_DATA, RO_FLAGS
+from ctdbpy.engine.queues cimport DONE
+
+cdef enum:
+    INVALID_GENERATION = 1
+    # Limits of `lent` for each database. Beyond them, its file has to be searched.
+    LENT_MAX = 30000
+    LENT_KEY_BYTES_MAX = 256
+
+# The lost dmaster has raised the rsn, and other nodes may have copies from it. A reclaimed record has to be
+# newer than all of them.
+cdef uint64_t RSN_LEAP = 0x100000000
+
+
+cdef void outdate(deque[Queued] *queue) noexcept nogil:
+    """Give the queued packets of other nodes an invalid generation, so that the engine drops them."""
+    cdef size_t i
+    for i in range(queue.size()):
+        if queue[0][i].client_id == 0:
+            store32(<char *>queue[0][i].bytes.data() + 12, INVALID_GENERATION)
+
+
+cdef class Sites(FileLocks):
+    """Remote nodes leave and enter a generation without a recovery."""
+
+    def set_far(self, tuple pnns):
+        self.far.assign(<size_t>(max(pnns, default=-1) + 1), 0)
+        for pnn in pnns:
+            self.far[pnn] = True
+
+    def commit_arrived(self, bytes key not None):
+        self.keybuf = key
+        if self.awaited[self.keybuf] > 1:
+            self.awaited[self.keybuf] -= 1
+        else:
+            self.awaited.erase(self.keybuf)
+
+    def shut_out(self, tuple pnns):
+        self.shut.clear()
+        for pnn in pnns:
+            self.shut.insert(pnn)
+
+    def take_lent(self, uint32_t db_id):
+        cdef Db *db = self.db(db_id)
+        keys = [key for key in self.lent[db_id]]
+        self.lent.erase(db_id)
+        if self.unlisted.erase(db_id) or (db != NULL and db.tracking != NULL):
+            return None
+        return keys
+
+    def reclaim(self, uint32_t db_id, bytes key not None):
+        cdef Db *db = self.db(db_id)
+        cdef char *p = key
+        cdef uint32_t keylen = <uint32_t>len(key)
+        cdef Header header
+        cdef cbool is_done
+        cdef int found
+        if db == NULL or self.lmaster(p, keylen) != self.pnn:
+            return True
+        if self.not_serving(db) or not self.lock(db, p, keylen):
+            return False
+        found = self.read(db, p, keylen, &header)
+        is_done = found != RECORD_UNREADABLE
+        if found == RECORD_FOUND and self.shut.count(header.dmaster):
+            header.dmaster = self.pnn
+            header.rsn += RSN_LEAP
+            header.flags = (header.flags & ~<uint32_t>RO_FLAGS) | MIGRATED_WITH_DATA
+            is_done = self.store(db, p, keylen, &header, self.data(), self.datalen())
+        self.unlock(db, p, keylen)
+        return is_done
+
+    def repeat_calls(self):
+        cdef deque[Queued] calls
+        cdef Pending *pending
+        cdef Db *db
+        cdef size_t i
+        for i in range(self.pending.size()):
+            pending = &self.pending[i]
+            if pending.used:
+                self.free_pending(<uint32_t>i)
+                if pending.client_id != 0:
+                    self.enqueue(&calls, pending.client_id, pending.packet.data(), pending.packet.size())
+        it = self.dbs.begin()
+        while it != self.dbs.end():
+            db = dereference(it).second
+            flight = db.in_flight.begin()
+            while flight != db.in_flight.end():
+                self.move_all(&dereference(flight).second, &calls)
+                preincrement(flight)
+            db.in_flight.clear()
+            preincrement(it)
+        self.replay(&calls)
+
+    def begin_anew(self):
+        cdef Db *db
+        self.restart_calls()
+        outdate(&self.late)
+        it = self.dbs.begin()
+        while it != self.dbs.end():
+            db = dereference(it).second
+            self.forget_copies(db)
+            outdate(&db.parked)
+            wait = db.waits.begin()
+            while wait != db.waits.end():
+                outdate(&dereference(wait).second.packets)
+                preincrement(wait)
+            preincrement(it)
+
+    # -- which records are at remote nodes ---------------------------------------------
+
+    cdef cbool send_dmaster(self, uint32_t operation, uint32_t destnode, uint32_t reqid, Db *db, Header *header,
+                            uint32_t dmaster, uint32_t former, const char *key, uint32_t keylen, const char *data,
+                            uint32_t datalen) noexcept nogil:
+        # Only the lmaster sends REPLY_DMASTER, after it has stored the new dmaster.
+        if not self.far.empty() and operation == OP_REPLY_DMASTER:
+            if self.is_far(dmaster):
+                if keylen <= LENT_KEY_BYTES_MAX and self.lent[db.db_id].size() < LENT_MAX:
+                    self.lent[db.db_id].insert(string(key, <size_t>keylen))
+                else:
+                    self.unlisted.insert(db.db_id)
+            elif self.is_far(former):
+                self.lent[db.db_id].erase(string(key, <size_t>keylen))
+        return FileLocks.send_dmaster(self, operation, destnode, reqid, db, header, dmaster, former, key, keylen, data,
+                                      datalen)
+
+    cdef int become_dmaster(self, Db *db, const char *key, uint32_t keylen, const char *data, uint32_t datalen,
+                            uint64_t rsn, uint32_t flags, uint32_t reqid, uint32_t former) noexcept nogil:
+        cdef int verdict = FileLocks.become_dmaster(self, db, key, keylen, data, datalen, rsn, flags, reqid, former)
+        if not self.lent.empty() and verdict == DONE and self.is_far(former):
+            self.lent[db.db_id].erase(string(key, <size_t>keylen))
+        return verdict

@@ -1,0 +1,244 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The addresses on this host's interfaces: lists them, puts them and removes them.
+
+After each change everything is listed anew, because the kernel's events are only used as a hint that
+something has changed.
+
+Source: ip-sysctl of Linux' documentation; docs/reference 4.3 (10.interface), 7.14.
+"""
+
+from __future__ import annotations
+
+import errno
+import select
+import socket
+import time
+from collections.abc import Callable, Collection
+from typing import Final
+
+from ctdbpy.errors import HostError
+from ctdbpy.host.ip import connections, netlink
+from ctdbpy.host.ip.announcements import text_of
+from ctdbpy.host.ip.connections import RawSender, TcpSocket
+from ctdbpy.host.ip.netlink import InterfaceAddress, Link, Netlink
+from ctdbpy.values import immutable
+
+#: How long to wait until the kernel has made a new IPv6 address usable.
+LOCAL_LIMIT_S: Final = 0.1
+
+#: The only setting of the host that is changed.
+_PROMOTE_PATH: Final = "/proc/sys/net/ipv4/conf/{interface}/promote_secondaries"
+
+
+@immutable
+class HostSnapshot:
+    """A snapshot: interfaces by number, and for each address the interfaces that carry it."""
+
+    links: dict[int, Link]
+    addresses: dict[bytes, tuple[InterfaceAddress, ...]]
+
+
+def primary_name(interface: str) -> str:
+    """Return an interface's primary name, given any of its names (ip-link(8), altname), or the name given."""
+    try:
+        return socket.if_indextoname(socket.if_nametoindex(interface))
+    except OSError:
+        return interface
+
+
+class HostAddresses:
+    """The host's addresses. Any method may have to wait while another program changes the network."""
+
+    def __init__(self, log: Callable[[str], None]) -> None:
+        """Raises HostError."""
+        self._log = log
+        self._route = Netlink()
+        self._diag = Netlink(connections.FAMILY)
+        self._events = netlink.open_events()
+        self._sight = HostSnapshot({}, {})
+        self._is_stale = True
+        self._prepared: set[int] = set()
+        #: True if the kernel itself can end TCP connections.
+        self.can_destroy = connections.can_destroy(self._diag)
+        if not self.can_destroy:
+            log("this kernel cannot end connections (no CONFIG_INET_DIAG_DESTROY); using raw packets instead")
+
+    def close(self) -> None:
+        """Close the sockets."""
+        for each in (self._route, self._diag, self._events):
+            each.close()
+
+    def fileno(self) -> int:
+        """Readable when something has changed; call `take_events` then."""
+        return self._events.fileno()
+
+    def take_events(self) -> None:
+        """Take the kernel's events. If there are any, the last snapshot is out of date."""
+        self._is_stale |= netlink.drain(self._events)
+
+    def look(self) -> HostSnapshot:
+        """Return the present state, as far as events have been taken. Raises HostError."""
+        if self._is_stale:
+            try:
+                links = netlink.links(self._route)
+                standing = netlink.addresses(self._route)
+            except OSError as error:
+                raise HostError(f"cannot list the host's addresses: {error.strerror}") from error
+            self._sight = HostSnapshot(links, {})
+            for each in dict.fromkeys(standing):
+                self._note(each.address, (*self._standing(each.address), each))
+            self._is_stale = False
+        return self._sight
+
+    def link(self, interface: str) -> Link:
+        """Return the interface with this name. Raises HostError."""
+        interface = primary_name(interface)
+        for _ in range(2):
+            for link in self.look().links.values():
+                if link.name == interface:
+                    return link
+            self._is_stale = True
+        raise HostError(f"cannot find interface '{interface}': this host has none of that name")
+
+    def carries(self, address: bytes) -> bool:
+        """True if any interface carried the address in the last snapshot."""
+        return address in self._sight.addresses
+
+    def put(self, address: bytes, prefix: int, interface: str, public: Collection[bytes]) -> None:
+        """Put the address on this interface, and remove it from all others. Raises HostError.
+
+        `public`: the public addresses that this host has already.
+        """
+        link = self.link(interface)
+        self._prepare(link)
+        # Connections that this host makes must not begin at an address that can move. The kernel sees to that
+        # for IPv4. Without a fixed address here, it would prefer one of another network to a deprecated one.
+        is_deprecated = len(address) == 16 and self._has_fixed_ipv6(link, {address, *public})
+        with netlink.open_events(netlink.IPV6_ROUTES) as routes:
+            self._put(InterfaceAddress(address, prefix, link.index), interface, is_deprecated=is_deprecated)
+            # Without a carrier the kernel does not use an IPv6 address yet, so there is nothing to wait for.
+            if len(address) == 16 and link.is_up:
+                self._await_local(address, routes)
+
+    def _has_fixed_ipv6(self, link: Link, public: Collection[bytes]) -> bool:
+        return any(
+            each.index == link.index
+            for address, standing in self._sight.addresses.items()
+            if len(address) == 16 and address not in public and not netlink.is_link_local(address)
+            for each in standing
+        )
+
+    def _put(self, wanted: InterfaceAddress, interface: str, *, is_deprecated: bool) -> None:
+        address = wanted.address
+        standing = [each for each in self._standing(address) if each != wanted]
+        if len(address) == 16:
+            # An interface has an IPv6 address only once, even with different prefixes.
+            for each in [each for each in standing if each.index == wanted.index]:
+                self._delete(each)
+                standing.remove(each)
+        try:
+            netlink.add_address(self._route, wanted, is_deprecated=is_deprecated)
+        except OSError as error:
+            if error.errno != errno.EEXIST:
+                what = f"{text_of(address)}/{wanted.prefix}"
+                raise HostError(f"cannot put '{what}' on '{interface}': {error.strerror}") from error
+        self._note(address, (wanted, *standing))
+        for each in standing:
+            self._delete(each)
+
+    def _await_local(self, address: bytes, routes: socket.socket) -> None:
+        """Wait for the route of a new IPv6 address. Without it the kernel drops packets for the address."""
+        poll = select.poll()
+        poll.register(routes, select.POLLIN)
+        until_s = time.monotonic() + LOCAL_LIMIT_S
+        try:
+            while not netlink.is_local(self._route, address):
+                if not poll.poll(max(0.0, until_s - time.monotonic()) * 1000):
+                    # The address has been put all the same.
+                    return
+                netlink.drain(routes)
+        except OSError as error:
+            raise HostError(f"cannot look for the route of '{text_of(address)}': {error.strerror}") from error
+
+    def remove(self, address: bytes, interface: str = "") -> bool:
+        """Remove the address from an interface, or from all of them if no name is given.
+
+        Returns whether no interface has it now. Raises HostError.
+        """
+        # Another program may have put the address since the last snapshot.
+        sight = self.look()
+        if not self.carries(address):
+            self._is_stale = True
+            sight = self.look()
+        left = False
+        for each in self._standing(address):
+            link = sight.links.get(each.index)
+            if interface and (link is None or link.name != interface):
+                left = True
+            else:
+                self._delete(each)
+        return not left
+
+    def end_connections(self, addresses: Collection[bytes], sender: RawSender | None) -> list[TcpSocket]:
+        """End the TCP connections at these addresses, and return them. Raises HostError.
+
+        Clients get a packet about it only if the address is still on this host. Without `can_destroy` it has
+        to be.
+        """
+        try:
+            found = connections.list_sockets(self._diag, addresses)
+            if not self.can_destroy:
+                if sender is None:
+                    raise PermissionError(
+                        errno.EPERM, "this kernel cannot do that, and raw sockets are not allowed"
+                    )
+                connections.reset(sender, found)
+            elif (trouble := connections.destroy(self._diag, found)) is not None:
+                raise trouble
+        except OSError as error:
+            names = "', '".join(sorted(map(text_of, addresses)))
+            raise HostError(f"cannot end the connections of '{names}': {error.strerror}") from error
+        return found
+
+    def _delete(self, standing: InterfaceAddress) -> None:
+        link = self._sight.links.get(standing.index)
+        if link is not None:
+            self._prepare(link)
+        try:
+            netlink.delete_address(self._route, standing)
+        except OSError as error:
+            # The address has gone by itself, or with its interface.
+            if error.errno not in (errno.EADDRNOTAVAIL, errno.ENODEV):
+                what = f"{text_of(standing.address)}/{standing.prefix}"
+                where = link.name if link is not None else f"interface {standing.index}"
+                raise HostError(f"cannot remove '{what}' from '{where}': {error.strerror}") from error
+        address = standing.address
+        self._note(address, tuple(each for each in self._standing(address) if each != standing))
+
+    def _standing(self, address: bytes) -> tuple[InterfaceAddress, ...]:
+        return self._sight.addresses.get(address, ())
+
+    def _note(self, address: bytes, standing: tuple[InterfaceAddress, ...]) -> None:
+        """Note a change made here: the next one may follow before the kernel's event arrives."""
+        if standing:
+            self._sight.addresses[address] = standing
+        else:
+            self._sight.addresses.pop(address, None)
+
+    def _prepare(self, link: Link) -> None:
+        """Prepare an interface for public addresses, once."""
+        if link.index in self._prepared:
+            return
+        self._prepared.add(link.index)
+        path = _PROMOTE_PATH.format(interface=link.name)
+        try:
+            with open(path, "rb") as file:
+                is_set = file.read() == b"1\n"
+            if not is_set:
+                with open(path, "wb") as file:
+                    file.write(b"1")
+        except OSError as error:
+            self._log(
+                f"cannot set '{path}' to 1: {error.strerror}; "
+                "when its first address is removed, the others of that network go with it"
+            )

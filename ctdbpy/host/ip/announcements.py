@@ -1,0 +1,183 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Announces public addresses: neighbours learn where an address is now, and its clients are woken.
+
+IPv4 uses gratuitous ARP (request and reply), IPv6 unsolicited neighbour advertisements. Each is sent three
+times: networks lose packets, switches are slow to learn, and this host may not be ready when the first
+answers come.
+
+Source: docs/reference 7.15.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import socket
+import struct
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from ctdbpy.host.ip import raw_packets
+from ctdbpy.host.ip.connections import RawSender
+from ctdbpy.host.ip.netlink import Link
+from ctdbpy.host.ip.raw_packets import ArpKind
+
+TIMES: Final = 3
+INTERVAL_S: Final = 1.1
+#: After an address has left this node, another one usually has it within this time.
+ELSEWHERE_S: Final = 0.3
+#: The key for clients of addresses that have left this host.
+_GONE: Final = b""
+
+#: struct sockaddr_ll, up to its hardware address.
+_LINK_ADDRESS: Final = struct.Struct("=HHiHBB")
+#: `socket.sendto` takes hardware addresses up to this length.
+_PLAIN_ADDRESS_BYTES: Final = 8
+_libc: Final = ctypes.CDLL(None, use_errno=True)
+#: The length of hardware addresses, for each kind of hardware on which neighbours ask for them.
+_HARDWARE_BYTES: Final = {raw_packets.ETHERNET: 6, raw_packets.INFINIBAND: 20}
+
+
+class Ends(NamedTuple):
+    """A connection: a public address with its port, and the client with its port."""
+
+    server: bytes
+    server_port: int
+    client: bytes
+    client_port: int
+
+
+class _Announcement:
+    def __init__(self, link: Link | None, connections: tuple[Ends, ...], due_s: float) -> None:
+        #: None if the address has left this host. Then only its clients are woken.
+        self.link = link
+        self.connections = connections
+        self.due_s = due_s
+        self.left = TIMES
+
+
+class Announcer:
+    """Sends announcements when they are due. Its owner calls `send_due` at `deadline_s`.
+
+    If raw sockets are not allowed (a container without CAP_NET_RAW), it sends nothing, and reports that once.
+    """
+
+    def __init__(self) -> None:
+        flags = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
+        self._sender: RawSender | None = None
+        self._missing = ""
+        try:
+            self._frames = socket.socket(socket.AF_PACKET, flags, 0)
+            self._sender = RawSender()
+        except OSError as error:
+            self._missing = (
+                f"cannot announce public addresses: {error.strerror}; clients find a moved address only when "
+                "their neighbour caches expire. Give ctdbpyd the capability CAP_NET_RAW"
+            )
+        self._running: dict[bytes, _Announcement] = {}
+
+    @property
+    def sender(self) -> RawSender | None:
+        """For sending other raw packets; None if that is not allowed."""
+        return self._sender
+
+    @property
+    def deadline_s(self) -> float | None:
+        """When the next announcement is due; None if there is none."""
+        return min((each.due_s for each in self._running.values()), default=None)
+
+    def announce(self, now_s: float, address: bytes, link: Link, connections: tuple[Ends, ...]) -> str:
+        """Announce an address now and two more times. Returns what went wrong this time, or ""."""
+        if self._sender is None:
+            missing, self._missing = self._missing, ""
+            return missing
+        announcement = _Announcement(link, connections, now_s)
+        self._running[address] = announcement
+        return self._send(now_s, address, announcement)
+
+    def ask_for(self, address: bytes, link: Link) -> str:
+        """Ask the network if another machine has an IPv4 address. Returns what went wrong, or ""."""
+        own, hardware = link.hardware_address, link.hardware
+        if self._sender is None or len(own) != _HARDWARE_BYTES.get(hardware, 0):
+            return ""
+        question = raw_packets.arp_question(own, address, hardware)
+        try:
+            self._send_frame(question, link, raw_packets.ETHERTYPE_ARP, link.broadcast)
+        except OSError as error:
+            return f"cannot look for others with '{text_of(address)}' on '{link.name}': {error.strerror}"
+        return ""
+
+    def wake_later(self, now_s: float, connections: tuple[Ends, ...]) -> None:
+        """Wake an address's clients three times, beginning when another node may have the address."""
+        if self._sender is not None and connections:
+            self._running[_GONE] = _Announcement(None, connections, now_s + ELSEWHERE_S)
+
+    def stop(self, address: bytes) -> None:
+        """Stop announcing an address."""
+        self._running.pop(address, None)
+
+    def send_due(self, now_s: float) -> list[str]:
+        """Send what is due by now. Returns what went wrong."""
+        due = [(address, each) for address, each in self._running.items() if each.due_s <= now_s]
+        return [error for address, each in due if (error := self._send(now_s, address, each))]
+
+    def tickle(self, connections: Iterable[Ends]) -> str:
+        """Wake these clients with tickles. Returns why the last failure happened, or ""."""
+        trouble = ""
+        if self._sender is None:
+            return trouble
+        for each in connections:
+            try:
+                self._sender.send(raw_packets.tickle(*each), each.client)
+            except OSError as error:
+                client = text_of(each.client)
+                trouble = f"cannot wake client '{client}' port {each.client_port}: {error.strerror}"
+        return trouble
+
+    def _send(self, now_s: float, address: bytes, announcement: _Announcement) -> str:
+        announcement.left -= 1
+        announcement.due_s = now_s + INTERVAL_S
+        if announcement.left <= 0:
+            self._running.pop(address, None)
+        trouble = "" if announcement.link is None else self._tell_neighbours(address, announcement.link)
+        return self.tickle(announcement.connections) or trouble
+
+    def _tell_neighbours(self, address: bytes, link: Link) -> str:
+        own, hardware = link.hardware_address, link.hardware
+        if hardware not in _HARDWARE_BYTES or len(own) != _HARDWARE_BYTES[hardware]:
+            # On loopback interfaces and tunnels there are no neighbours that ask for hardware addresses.
+            return ""
+        try:
+            if len(address) == 16:
+                packet = raw_packets.neighbour_advertisement(own, address)
+                to = raw_packets.all_nodes_hardware(hardware, link.broadcast)
+                self._send_frame(packet, link, raw_packets.ETHERTYPE_IPV6, to)
+            else:
+                for arp_kind in ArpKind:
+                    packet = raw_packets.arp(arp_kind, own, address, hardware)
+                    self._send_frame(packet, link, raw_packets.ETHERTYPE_ARP, link.broadcast)
+        except OSError as error:
+            return f"cannot announce '{text_of(address)}' on '{link.name}': {error.strerror}"
+        return ""
+
+    def _send_frame(self, packet: bytes, link: Link, kind: int, to: bytes) -> None:
+        """Send a packet to a hardware address on a link. Raises OSError."""
+        if len(to) <= _PLAIN_ADDRESS_BYTES:
+            self._frames.sendto(packet, (link.name, kind, 0, 0, to))
+            return
+        head = _LINK_ADDRESS.pack(socket.AF_PACKET, socket.htons(kind), link.index, 0, 0, len(to))
+        where = head + to
+        if _libc.sendto(self._frames.fileno(), packet, len(packet), 0, where, len(where)) < 0:
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number))
+
+
+def bytes_of(address: str) -> bytes:
+    """Convert an address to bytes, without its scope. Raises OSError."""
+    address = address.partition("%")[0]
+    return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
+
+
+def text_of(address: bytes) -> str:
+    """Convert the bytes of an address to its canonical text."""
+    return socket.inet_ntop(socket.AF_INET6 if len(address) == 16 else socket.AF_INET, address)

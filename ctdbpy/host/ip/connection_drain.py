@@ -1,0 +1,256 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Separates clients from an address that is about to move, at a moment when none of their requests is open.
+
+If a client's connection breaks, the client cannot know whether its last request was carried out. Its programs
+then fail, or do the same thing twice. Nothing can keep a client from sending requests, but while it waits for
+an answer it sends none. So a planned move has two steps:
+
+    hold    Hold answers back until every request has one. Now each busy client waits for an answer. Its
+            further requests are not let in: the kernel discards answers if requests are left unread.
+    (Then programs are told that the address leaves, and close their connections.)
+    part    Let the answers go, each with the end of its connection right behind it.
+
+The client gets both at once and has no open request. It connects again, and reaches the next node, because no
+new connection is let in here. Rules of nftables do all this. They expire by themselves if this process dies.
+
+Source: tcp(7) and Linux' uapi headers inet_diag.h, tcp.h. The kernel tells how many bytes a program has not
+read, how many the client has not acknowledged, and how long ago data went each way.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+import time
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from ctdbpy.errors import HostError
+from ctdbpy.host.ip.announcements import text_of
+from ctdbpy.host.ip.connections import FAMILY
+from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.host.ip.nftables import Nftables
+from ctdbpy.values import immutable
+
+#: Time limits for programs to answer, for programs to close, and for answers to arrive. The kernel repeats
+#: lost packets after 0.2 to 0.5 s.
+_HOLD_LIMIT_S: Final = 2.0
+_CLOSE_LIMIT_S: Final = 1.0
+_SEND_LIMIT_S: Final = 2.0
+#: The kernel does not report when a program has answered. So look at this interval, or at four times the
+#: duration of a look if that is longer.
+_LOOK_S: Final = 0.005
+_LOOK_PART: Final = 4
+#: A client that waits for an answer, and has sent nothing for this long, sends no more.
+_QUIET_MS: Final = 250
+#: The same for a client that has all its answers. Its program may only pause before the next request.
+_IDLE_MS: Final = 1000
+#: Packets without data are at most this long, with all header options. SMB's shortest messages are longer.
+_EMPTY_BYTES_MAX: Final = 100
+_HELD_S: Final = 10
+_SHUT_S: Final = 20
+
+_TABLE: Final = "inet ctdbpy_parting"
+_CLEAR: Final = f"table {_TABLE}\ndelete table {_TABLE}\n"
+_RULES: Final = f"""
+table {_TABLE} {{
+    set held4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HELD_S}s; }}
+    set held6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HELD_S}s; }}
+    set deaf4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HELD_S}s; }}
+    set deaf6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HELD_S}s; }}
+    set shut4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_SHUT_S}s; }}
+    set shut6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_SHUT_S}s; }}
+    chain out {{
+        type filter hook output priority 0; policy accept;
+        ip saddr . tcp sport @held4 meta length > {_EMPTY_BYTES_MAX} drop
+        ip6 saddr . tcp sport @held6 meta length > {_EMPTY_BYTES_MAX} drop
+    }}
+    chain in {{
+        type filter hook input priority 0; policy accept;
+        ip daddr . tcp dport @deaf4 meta length > {_EMPTY_BYTES_MAX} drop
+        ip6 daddr . tcp dport @deaf6 meta length > {_EMPTY_BYTES_MAX} drop
+        ip daddr . tcp dport @shut4 tcp flags & (syn | ack) == syn drop
+        ip6 daddr . tcp dport @shut6 tcp flags & (syn | ack) == syn drop
+    }}
+}}
+"""
+
+_BY_FAMILY: Final = 20
+_REQUEST: Final = struct.Struct("=BBBxI")
+_TCP_INFO: Final = 2
+_ESTABLISHED: Final = 1
+#: FIN_WAIT1: the program has closed the connection, but its last data and its end have not arrived yet.
+_CLOSED: Final = 4
+_HEAD: Final = struct.Struct("!BBxxHH16s16s")
+_QUEUES: Final = struct.Struct("=II")
+_QUEUES_AT: Final = 56
+_ATTRIBUTES_AT: Final = 72
+_ATTRIBUTE: Final = struct.Struct("=HH")
+#: In tcp_info: milliseconds since data was last sent, and since it was last received.
+_SENT_AT: Final = 44
+_RECEIVED_AT: Final = 52
+
+
+@immutable
+class _Talk:
+    """A connection, and the data that waits in it. has_ended: its program has closed it."""
+
+    address: bytes
+    port: int
+    has_ended: bool
+    unread: int
+    unsent: int
+    sent_ms: int
+    received_ms: int
+
+    @property
+    def is_settled(self) -> bool:
+        """True if every request has its answer and the client sends no more: it waits for one, or is idle."""
+        quiet_ms = _QUIET_MS if self.unsent else _IDLE_MS
+        return not self.unread and self.sent_ms <= self.received_ms and self.received_ms > quiet_ms
+
+
+class _Parting:
+    """An address that is about to leave.
+
+    deed: the id of the step that is under way, None between the two. is_closing: programs were told to close.
+    """
+
+    def __init__(self, deed: str | None, ports: frozenset[int], until_s: float) -> None:
+        self.deed = deed
+        self.ports = ports
+        self.until_s = until_s
+        self.is_deaf = self.is_closing = self.is_sending = False
+
+
+class Partings:
+    """The addresses that are about to leave. `look` returns the steps that are done."""
+
+    def __init__(self) -> None:
+        self._partings: dict[bytes, _Parting] = {}
+        self._nft: Nftables | None = None
+        self._netlink: Netlink | None = None
+        self._look_s = 0.0
+
+    @property
+    def deadline_s(self) -> float | None:
+        """When to call `look` again, by the monotonic clock; None if no step is under way."""
+        is_under_way = self._partings and any(each.deed for each in self._partings.values())
+        return self._look_s if is_under_way else None
+
+    @property
+    def addresses(self) -> list[bytes]:
+        """The addresses that are about to leave."""
+        return list(self._partings)
+
+    def hold(self, deed: str, address: bytes, ports: Collection[int]) -> None:
+        """Hold answers back until every request has one. Raises HostError; then none are held back."""
+        if self._nft is None:
+            self._nft = Nftables()
+            self._nft.run(_CLEAR + _RULES)
+        self._nft.run(_elements("add", ("held", "shut"), address, ports))
+        self._partings[address] = _Parting(deed, frozenset(ports), time.monotonic() + _HOLD_LIMIT_S)
+        self._look_s = 0.0
+
+    def part(self, deed: str, address: bytes) -> bool:
+        """Let answers go when programs have closed their connections. Returns False if none are held."""
+        parting = self._partings.get(address)
+        if parting is None:
+            return False
+        parting.deed, parting.is_closing = deed, True
+        parting.until_s = time.monotonic() + _CLOSE_LIMIT_S
+        self._look_s = 0.0
+        return True
+
+    def forget(self, address: bytes) -> str | None:
+        """Remove the rules of an address that has left or comes back. Returns the step under way, if any."""
+        parting = self._partings.pop(address, None)
+        if parting is None:
+            return None
+        if not self._partings and self._nft is not None:
+            nft, self._nft = self._nft, None
+            nft.run(_CLEAR)
+            nft.close()
+        elif self._nft is not None:
+            self._nft.run(_elements("delete", ("held", "deaf", "shut"), address, parting.ports))
+        return parting.deed
+
+    def look(self) -> list[str]:
+        """Go on with each address as far as possible. Returns the steps that are done. Raises HostError."""
+        began_s = time.monotonic()
+        if self.deadline_s is None or began_s < self._look_s:
+            return []
+        done = []
+        talks = list(self._talks())
+        for address, parting in self._partings.items():
+            own = [talk for talk in talks if talk.address == address and talk.port in parting.ports]
+            if parting.deed is not None and self._has_come(address, parting, own, began_s):
+                done.append(parting.deed)
+                parting.deed = None
+        now_s = time.monotonic()
+        self._look_s = now_s + max(_LOOK_S, _LOOK_PART * (now_s - began_s))
+        return done
+
+    def _has_come(self, address: bytes, parting: _Parting, talks: list[_Talk], now_s: float) -> bool:
+        """Go on with one address. Returns whether its present step is done."""
+        is_late = now_s >= parting.until_s
+        if not parting.is_closing:
+            is_settled = all(talk.is_settled for talk in talks if not talk.has_ended)
+            if parting.is_deaf or not (is_settled or is_late):
+                return is_settled or is_late
+            # Then look once more: a request may have arrived just now.
+            self._change("add", "deaf", address, parting)
+            parting.is_deaf = True
+            return is_late
+        if not parting.is_sending:
+            if is_late or all(talk.has_ended for talk in talks):
+                self._change("delete", "held", address, parting)
+                parting.is_sending, parting.until_s = True, now_s + _SEND_LIMIT_S
+            return False
+        return is_late or not any(talk.has_ended and talk.unsent for talk in talks)
+
+    def _change(self, verb: str, name: str, address: bytes, parting: _Parting) -> None:
+        assert self._nft is not None
+        self._nft.run(_elements(verb, (name,), address, parting.ports))
+
+    def _talks(self) -> Iterator[_Talk]:
+        if self._netlink is None:
+            self._netlink = Netlink(FAMILY)
+        states = 1 << _ESTABLISHED | 1 << _CLOSED
+        for family in (socket.AF_INET, socket.AF_INET6):
+            request = _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << (_TCP_INFO - 1), states) + bytes(48)
+            try:
+                answers = self._netlink.dump(_BY_FAMILY, request)
+            except OSError as error:
+                raise HostError(f"cannot look at connections: {error.strerror}") from error
+            yield from map(_talk, (answer for _kind, answer in answers))
+
+
+def _talk(answer: bytes) -> _Talk:
+    family, state, port, _client_port, address, _client = _HEAD.unpack_from(answer)
+    unread, unsent = _QUEUES.unpack_from(answer, _QUEUES_AT)
+    sent_ms = received_ms = 0
+    at = _ATTRIBUTES_AT
+    while at + _ATTRIBUTE.size <= len(answer):
+        size, kind = _ATTRIBUTE.unpack_from(answer, at)
+        if kind == _TCP_INFO:
+            (sent_ms,) = struct.unpack_from("=I", answer, at + _ATTRIBUTE.size + _SENT_AT)
+            (received_ms,) = struct.unpack_from("=I", answer, at + _ATTRIBUTE.size + _RECEIVED_AT)
+        at += max(_ATTRIBUTE.size, size + 3 & ~3)
+    # All addresses here have this form: 4 bytes for IPv4, even if the program listens on IPv6.
+    is_ipv4 = family == socket.AF_INET or address.startswith(bytes(10) + b"\xff\xff")
+    short = address[:4] if family == socket.AF_INET else address[12:]
+    return _Talk(short if is_ipv4 else address, port, state == _CLOSED, unread, unsent, sent_ms, received_ms)
+
+
+def _elements(verb: str, sets: tuple[str, ...], address: bytes, ports: Collection[int]) -> str:
+    """Return commands that add or delete an address and its ports. Missing elements may be deleted."""
+    family = 4 if len(address) == 4 else 6
+    names = ", ".join(f"{text_of(address)} . {port}" for port in sorted(ports))
+    lines = []
+    for each in sets:
+        element = f"element {_TABLE} {each}{family} {{ {names} }}"
+        lines += [f"add {element}", f"delete {element}"]
+        if verb == "add":
+            lines.append(f"add {element}")
+    return "\n".join(lines) + "\n"

@@ -1,0 +1,303 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The TCP connections of this host at an address: lists them and ends them.
+
+Normally the kernel ends them (SOCK_DESTROY): the program gets ECONNABORTED, and the client gets a reset if
+the address is still on this host. If the kernel was built without that, raw packets do it: an unexpected ACK
+makes the client send its sequence numbers, and with these both ends are reset. Listening sockets are left
+alone.
+
+Source: Linux' uapi headers inet_diag.h, sock_diag.h; packet(7), bpf(2); RFC 5961 3.2; docs/reference 7.15.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import select
+import socket
+import struct
+import time
+from collections.abc import Collection, Iterable, Iterator
+from typing import Final
+
+from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.host.ip.raw_packets import (
+    ETHERTYPE_IPV4,
+    ETHERTYPE_IPV6,
+    Segment,
+    TcpFlag,
+    parse_segment,
+    segment,
+    tickle,
+)
+from ctdbpy.values import immutable
+
+#: The netlink family that reports on sockets.
+FAMILY: Final = 4
+#: How long to wait for the clients' sequence numbers.
+ANSWER_LIMIT_S: Final = 0.1
+
+_BY_FAMILY: Final = 20
+_DESTROY: Final = 21
+_TCP_ESTABLISHED: Final = 1
+_TCP_SYN_RECV: Final = 3
+_TCP_FIN_WAIT1: Final = 4
+_TCP_CLOSE: Final = 7
+_TCP_CLOSE_WAIT: Final = 8
+_TCP_LISTEN: Final = 10
+#: In these states the client may wait for a packet of this host: for an answer, or for the connection's end.
+_CLIENT_WAITS: Final = (_TCP_ESTABLISHED, _TCP_SYN_RECV, _TCP_FIN_WAIT1, _TCP_CLOSE_WAIT)
+#: All states of a connection between two ends, from the first packet to the wait after the last one.
+_ALL_STATES: Final = 0x1FFE & ~(1 << _TCP_CLOSE | 1 << _TCP_LISTEN)
+_MAPPED: Final = bytes(10) + b"\xff\xff"
+
+_REQUEST: Final = struct.Struct("=BBBxI")
+_IDENTITY: Final = struct.Struct("!HH16s16s")
+_IDENTITY_BYTES: Final = 48
+_INODE: Final = struct.Struct("=68xI")
+#: A filter program for the kernel. It compares the port and then jumps: 8 bytes if it is equal, to the end,
+#: which accepts the socket; otherwise 12 bytes, beyond the end, which rejects it.
+_BYTECODE: Final = struct.Struct("=HHBBHBBH")
+_REQUEST_BYTECODE: Final = 1
+_PORT_EQUALS: Final = 11
+_SO_ATTACH_FILTER: Final = 26
+_FILTER: Final = struct.Struct("=HBBI")
+
+
+@immutable
+class TcpSocket:
+    """A socket of this host. `identity` is the kernel's name for it.
+
+    client_waits: the client would wait in vain if the socket ended without a packet to it.
+    """
+
+    address: bytes
+    port: int
+    client: bytes
+    client_port: int
+    is_established: bool
+    client_waits: bool
+    family: int
+    identity: bytes
+    inode: int = 0
+
+
+def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 0) -> list[TcpSocket]:
+    """Return the sockets at these addresses (and this port), without listening ones. Raises OSError."""
+    try:
+        return _ask_kernel(netlink, addresses, port)
+    except FileNotFoundError:
+        # The kernel has no module tcp_diag, but it has these files.
+        return [each for each in _read_tables() if each.address in addresses and port in (0, each.port)]
+
+
+def all_sockets(netlink: Netlink) -> list[TcpSocket]:
+    """Return all sockets of this host, without listening ones. Raises OSError."""
+    return _in_states(netlink, _ALL_STATES)
+
+
+def listening_ports(netlink: Netlink) -> set[int]:
+    """Return the ports at which this host accepts connections. Raises OSError."""
+    return {each.port for each in _in_states(netlink, 1 << _TCP_LISTEN)}
+
+
+def _in_states(netlink: Netlink, states: int) -> list[TcpSocket]:
+    requests = (_listing(family, states) for family in (socket.AF_INET, socket.AF_INET6))
+    return [_socket_of(each) for request in requests for _, each in netlink.dump(_BY_FAMILY, request)]
+
+
+def _listing(family: int, states: int = _ALL_STATES) -> bytes:
+    return _REQUEST.pack(family, socket.IPPROTO_TCP, 0, states) + bytes(_IDENTITY_BYTES)
+
+
+def _read_tables() -> Iterator[TcpSocket]:
+    """Yield all sockets from /proc/net/tcp and tcp6, which do not tell their `identity`. Raises OSError."""
+    for family, name in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
+        try:
+            with open(f"/proc/net/{name}", encoding="ascii") as table:
+                lines = table.readlines()
+        except FileNotFoundError:
+            continue
+        for line in lines[1:]:
+            _number, here, there, state, *_rest = line.split()
+            (address, port), (client, client_port) = map(_end_of, (here, there))
+            number = int(state, 16)
+            if _ALL_STATES & 1 << number:
+                yield TcpSocket(
+                    _short(family, address),
+                    port,
+                    _short(family, client),
+                    client_port,
+                    number == _TCP_ESTABLISHED,
+                    number in _CLIENT_WAITS,
+                    family,
+                    b"",
+                )
+
+
+def _end_of(text: str) -> tuple[bytes, int]:
+    """Parse address and port. The address is written as 32-bit words in the machine's byte order."""
+    address, _, port = text.partition(":")
+    words = [int(address[first : first + 8], 16) for first in range(0, len(address), 8)]
+    return struct.pack(f"={len(words)}I", *words), int(port, 16)
+
+
+def _ask_kernel(netlink: Netlink, addresses: Collection[bytes], port: int) -> list[TcpSocket]:
+    wanted = {address if len(address) == 16 else address.ljust(16, b"\0") for address in addresses}
+    mapped = {_MAPPED + address for address in addresses if len(address) == 4}
+    found: list[TcpSocket] = []
+    # IPv4 connections to a program that listens on IPv6 are listed under IPv6.
+    for family, keys in ((socket.AF_INET, wanted), (socket.AF_INET6, wanted | mapped)):
+        body = _listing(family)
+        if port:
+            body += _BYTECODE.pack(_BYTECODE.size, _REQUEST_BYTECODE, _PORT_EQUALS, 8, 12, 0, 0, port)
+        for _kind, answer in netlink.dump(_BY_FAMILY, body):
+            if answer[8:24] in keys:
+                found.append(_socket_of(answer))
+    return found
+
+
+def _socket_of(answer: bytes) -> TcpSocket:
+    identity = answer[4 : 4 + _IDENTITY_BYTES]
+    port, client_port, address, client = _IDENTITY.unpack_from(identity)
+    return TcpSocket(
+        _short(answer[0], address),
+        port,
+        _short(answer[0], client),
+        client_port,
+        answer[1] == _TCP_ESTABLISHED,
+        answer[1] in _CLIENT_WAITS,
+        answer[0],
+        identity,
+        _INODE.unpack_from(answer)[0],
+    )
+
+
+def _short(family: int, address: bytes) -> bytes:
+    if family == socket.AF_INET:
+        return address[:4]
+    return address[12:] if address.startswith(_MAPPED) else address
+
+
+def can_destroy(netlink: Netlink) -> bool:
+    """Return whether the kernel can end connections, and lets this process ask for it."""
+    try:
+        # Without the module, the kernel answers ENOENT too. So first see if it can list sockets at all.
+        _ask_kernel(netlink, (), port=1)
+    except OSError:
+        return False
+    nowhere = _IDENTITY.pack(1, 1, b"\x7f\0\0\1".ljust(16, b"\0"), b"\x7f\0\0\1".ljust(16, b"\0"))
+    try:
+        _destroy(netlink, socket.AF_INET, nowhere + struct.pack("=III", 0, 0xFFFFFFFF, 0xFFFFFFFF))
+    except OSError as error:
+        return error.errno == errno.ENOENT
+    return True
+
+
+def destroy(netlink: Netlink, sockets: Iterable[TcpSocket]) -> OSError | None:
+    """End all these sockets. Returns the last error, or None."""
+    trouble = None
+    for each in sockets:
+        try:
+            _destroy(netlink, each.family, each.identity)
+        except OSError as error:
+            if error.errno != errno.ENOENT:  # ENOENT: it has ended by itself.
+                trouble = error
+    return trouble
+
+
+def _destroy(netlink: Netlink, family: int, identity: bytes) -> None:
+    netlink.ask(_DESTROY, 0, _REQUEST.pack(family, socket.IPPROTO_TCP, 0, _ALL_STATES) + identity)
+
+
+class RawSender:
+    """Sends whole IP packets, and receives nothing."""
+
+    def __init__(self) -> None:
+        """Raises OSError."""
+        flags = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
+        self._ipv4 = socket.socket(socket.AF_INET, flags, socket.IPPROTO_RAW)
+        try:
+            self._ipv6: socket.socket | None = socket.socket(socket.AF_INET6, flags, socket.IPPROTO_RAW)
+        except OSError:
+            # A host without IPv6 has no IPv6 connections to reset.
+            self._ipv6 = None
+
+    def close(self) -> None:
+        """Close the sockets."""
+        self._ipv4.close()
+        if self._ipv6 is not None:
+            self._ipv6.close()
+
+    def send(self, packet: bytes, to: bytes) -> None:
+        """Send one packet. Raises OSError."""
+        if len(to) == 4:
+            self._ipv4.sendto(packet, (socket.inet_ntop(socket.AF_INET, to), 0))
+        elif self._ipv6 is not None:
+            self._ipv6.sendto(packet, (socket.inet_ntop(socket.AF_INET6, to), 0))
+
+
+def reset(sender: RawSender, sockets: Collection[TcpSocket], *, limit_s: float = ANSWER_LIMIT_S) -> int:
+    """Reset both ends of connections with raw packets. Returns how many clients have answered in time.
+
+    The address must still be on this host. Raises OSError.
+    """
+    waiting = {(each.address, each.port, each.client, each.client_port) for each in sockets}
+    count = 0
+    for address in {each.address for each in sockets}:
+        own = {each for each in waiting if each[0] == address}
+        with _open_ear(address) as ear:
+            for each in own:
+                sender.send(tickle(*each), each[2])
+            count += _reset_answering(sender, ear, own, limit_s)
+    return count
+
+
+def _reset_answering(
+    sender: RawSender, ear: socket.socket, waiting: set[tuple[bytes, int, bytes, int]], limit_s: float
+) -> int:
+    count = 0
+    poll = select.poll()
+    poll.register(ear, select.POLLIN)
+    until_s = time.monotonic() + limit_s
+    while waiting and (left_s := until_s - time.monotonic()) > 0:
+        if not poll.poll(left_s * 1000):
+            break
+        heard = parse_segment(ear.recv(2048))
+        if heard is None or not heard.flags & TcpFlag.ACK or heard.flags & TcpFlag.RST:
+            continue
+        server = (heard.dst, heard.dst_port, heard.src, heard.src_port)
+        if server not in waiting:
+            continue
+        waiting.discard(server)
+        count += 1
+        to_client = Segment(*server, heard.ack, heard.seq, TcpFlag.RST | TcpFlag.ACK, 0)
+        to_server = Segment(
+            heard.src, heard.src_port, *server[:2], heard.seq, heard.ack, TcpFlag.RST | TcpFlag.ACK, 0
+        )
+        sender.send(segment(to_client), heard.src)
+        sender.send(segment(to_server), heard.dst)
+    return count
+
+
+def _open_ear(address: bytes) -> socket.socket:
+    """Open a socket that gets the IP packets which arrive for an address. Raises OSError."""
+    protocol = socket.htons(ETHERTYPE_IPV4 if len(address) == 4 else ETHERTYPE_IPV6)
+    # Until the filter is attached, a few packets for other addresses may arrive, too.
+    ear = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC, protocol)
+    try:
+        offset = 16 if len(address) == 4 else 24
+        words = struct.unpack(f"!{len(address) // 4}I", address)
+        program = b""
+        for number, word in enumerate(words):
+            beyond = 2 * (len(words) - number) - 1
+            # Load the word. If it differs, skip to the last instruction, which rejects the packet.
+            program += _FILTER.pack(0x20, 0, 0, offset + 4 * number) + _FILTER.pack(0x15, 0, beyond, word)
+        program += _FILTER.pack(0x06, 0, 0, 0xFFFFFFFF) + _FILTER.pack(0x06, 0, 0, 0)
+        memory = ctypes.create_string_buffer(program, len(program))
+        head = struct.pack("@HP", len(program) // _FILTER.size, ctypes.addressof(memory))
+        ear.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)
+    except OSError:
+        ear.close()
+        raise
+    return ear

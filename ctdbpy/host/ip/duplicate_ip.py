@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Finds other machines that use a public address of this host, by asking the network for the address.
+
+If another machine answers, clients talk to the machine that answered them first. This host answers, too, if
+it has a second card in the same network; that does not count. Only IPv4 addresses are checked.
+
+Source: RFC 5227, section 2.1.1.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+from array import array
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from typing import Final
+
+from ctdbpy.errors import HostError
+from ctdbpy.host.ip import netlink, raw_packets
+from ctdbpy.host.ip.raw_packets import ArpKind
+from ctdbpy.values import immutable
+
+#: Ask this long after an address was put. By then, its last owner knows that it has moved.
+FIRST_S: Final = 1.0
+#: Then ask again at this interval. A machine that does not answer two questions is gone.
+EVERY_S: Final = 15.0
+_READ_BYTES: Final = 256
+#: Read at most this many answers in one turn, because the network may be full of them.
+_ANSWERS_MAX: Final = 100
+_SO_ATTACH_FILTER: Final = 26
+#: A socket filter that passes only answers, so that the questions of a whole network wake no process here.
+#: Source: Documentation/networking/filter.rst of the Linux kernel.
+_ONLY_ANSWERS: Final = (
+    (0x28, 0, 0, 6),  # Load the two bytes that tell the kind.
+    (0x15, 0, 1, ArpKind.REPLY),  # Unless it is an answer, skip one line.
+    (0x06, 0, 0, _READ_BYTES),  # Pass the packet.
+    (0x06, 0, 0, 0),  # Drop it.
+)
+
+
+@immutable
+class _Rival:
+    hardware_address: bytes
+    heard_s: float
+
+
+class Rivals:
+    """The machines that answer for addresses held here. The owner of this object sends the questions."""
+
+    def __init__(self) -> None:
+        """Raises OSError if this process may not open a raw socket."""
+        flags = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
+        self._socket = socket.socket(socket.AF_PACKET, flags, socket.htons(raw_packets.ETHERTYPE_ARP))
+        program = array("B", b"".join(struct.pack("HBBI", *line) for line in _ONLY_ANSWERS))
+        place = struct.pack("HP", len(_ONLY_ANSWERS), program.buffer_info()[0])
+        # Without the filter, `read` drops the questions.
+        with suppress(OSError):
+            self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, place)
+        self._due_s: dict[bytes, float] = {}
+        self._rivals: dict[bytes, _Rival] = {}
+        #: The addresses that `due` was last given.
+        self._held: set[bytes] = set()
+        #: When the next question is due.
+        self.deadline_s: float | None = None
+
+    def fileno(self) -> int:
+        """Readable when ARP answers have arrived."""
+        return self._socket.fileno()
+
+    def has_work(self, now_s: float, held: Mapping[bytes, str]) -> bool:
+        """False if `due` and `gone` would certainly do nothing."""
+        is_due = self.deadline_s is not None and self.deadline_s <= now_s
+        return is_due or bool(self._rivals) or held.keys() != self._held
+
+    def due(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
+        """Return the held addresses to ask for now."""
+        for address in self._due_s.keys() - held.keys():
+            del self._due_s[address]
+        for address in held.keys() - self._due_s.keys():
+            if len(address) == 4:
+                self._due_s[address] = now_s + FIRST_S
+        found = [address for address, due_s in self._due_s.items() if due_s <= now_s]
+        for address in found:
+            self._due_s[address] = now_s + EVERY_S
+        self._held = set(held)
+        self.deadline_s = min(self._due_s.values(), default=None)
+        return found
+
+    def read(self, now_s: float, held: Mapping[bytes, str]) -> list[tuple[bytes, str]]:
+        """Return addresses for which another machine has begun to answer, each with its hardware address."""
+        new = []
+        own: set[bytes] | None = None
+        for _ in range(_ANSWERS_MAX):
+            try:
+                packet, (interface, *_) = self._socket.recvfrom(_READ_BYTES)
+            except OSError:
+                break
+            answer = raw_packets.parse_arp(packet)
+            if answer is None or answer.kind != ArpKind.REPLY or held.get(answer.sender) != interface:
+                continue
+            if own is None:
+                own = _own_cards()
+            if answer.sender_hardware in own:
+                continue
+            if answer.sender not in self._rivals:
+                new.append((answer.sender, answer.sender_hardware.hex(":")))
+            self._rivals[answer.sender] = _Rival(answer.sender_hardware, now_s)
+        return new
+
+    def gone(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
+        """Return addresses for which no other machine answers any more, or that have left this host."""
+        over = [
+            address
+            for address, rival in self._rivals.items()
+            if address not in held or rival.heard_s + 2 * EVERY_S + 1 < now_s
+        ]
+        for address in over:
+            del self._rivals[address]
+        return over
+
+
+def _own_cards() -> set[bytes]:
+    """The hardware addresses of this host; none if the kernel does not list them."""
+    try:
+        with closing(netlink.Netlink()) as route:
+            return {link.hardware_address for link in netlink.links(route).values()}
+    except (HostError, OSError):
+        return set()

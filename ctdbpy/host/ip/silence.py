@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What a host needs while its public addresses are silent, beside the packet filter of `host.ip.dead_man_switch`.
+
+Source: docs/decisions/026.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import struct
+from array import array
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from typing import Final
+
+from ctdbpy.host.ip import raw_packets
+
+_READ_BYTES: Final = 256
+#: Read at most this many packets in one turn, because the network may be full of them.
+_PACKETS_MAX: Final = 100
+_SO_ATTACH_FILTER: Final = 26
+#: A socket filter that passes only neighbour advertisements, of all IPv6 packets.
+#: Source: Documentation/networking/filter.rst of the Linux kernel; RFC 4861, section 4.4.
+_ONLY_ADVERTISEMENTS: Final = (
+    (0x30, 0, 0, 6),  # Load the next header.
+    (0x15, 0, 3, socket.IPPROTO_ICMPV6),  # Unless it is ICMPv6, go to the last line.
+    (0x30, 0, 0, 40),  # Load the message's type.
+    (0x15, 0, 1, 136),  # Unless it is an advertisement, skip one line.
+    (0x06, 0, 0, _READ_BYTES),  # Pass the packet.
+    (0x06, 0, 0, 0),  # Drop it.
+)
+#: Where an advertisement has the address that it is about.
+_TARGET: Final = slice(48, 64)
+
+
+class TakeoverListener:
+    """Hears when another host announces an address. Without CAP_NET_RAW it hears nothing."""
+
+    def __init__(self) -> None:
+        self.sockets: list[socket.socket] = []
+        flags = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
+        with suppress(OSError):
+            for kind in (raw_packets.ETHERTYPE_ARP, raw_packets.ETHERTYPE_IPV6):
+                self.sockets.append(socket.socket(socket.AF_PACKET, flags, socket.htons(kind)))
+            program = array("B", b"".join(struct.pack("HBBI", *line) for line in _ONLY_ADVERTISEMENTS))
+            place = struct.pack("HP", len(_ONLY_ADVERTISEMENTS), program.buffer_info()[0])
+            self.sockets[-1].setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, place)
+
+    def close(self) -> None:
+        """Stop listening."""
+        for each in self.sockets:
+            each.close()
+
+    def announced(self, held: Collection[bytes], own: Collection[bytes]) -> bytes | None:
+        """One of the `held` addresses that a network card other than the `own` ones has announced."""
+        for each in self.sockets:
+            for _ in range(_PACKETS_MAX):
+                try:
+                    packet, (_interface, kind, _to, _hardware, card) = each.recvfrom(_READ_BYTES)
+                except OSError:
+                    break
+                address = _claimed(kind, packet)
+                if address in held and card not in own:
+                    return address
+        return None
+
+
+class PausedPrograms:
+    """Processes that are kept from running, by SIGSTOP."""
+
+    def __init__(self) -> None:
+        #: By pid: a pidfd, so that SIGCONT cannot reach a later process with that pid.
+        self._paused: dict[int, int] = {}
+
+    def set(self, pids: Iterable[int]) -> None:
+        """Pause exactly these processes, and let the others continue. Those that have ended are skipped."""
+        wanted = set(pids)
+        for pid in self._paused.keys() - wanted:
+            pidfd = self._paused.pop(pid)
+            with suppress(OSError):
+                signal.pidfd_send_signal(pidfd, signal.SIGCONT)
+            os.close(pidfd)
+        for pid in wanted - self._paused.keys():
+            with suppress(OSError):
+                self._paused[pid] = os.pidfd_open(pid)
+                signal.pidfd_send_signal(self._paused[pid], signal.SIGSTOP)
+
+
+def _claimed(kind: int, packet: bytes) -> bytes:
+    """The address that the sender of this packet says it has."""
+    if kind == raw_packets.ETHERTYPE_ARP:
+        arp = raw_packets.parse_arp(packet)
+        return arp.sender if arp is not None else b""
+    # Other packets arrive, too, before the filter is attached.
+    is_advertisement = packet[6:7] == bytes([socket.IPPROTO_ICMPV6]) and packet[40:41] == bytes([136])
+    return packet[_TARGET] if is_advertisement else b""

@@ -1,0 +1,286 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The daemon's log: Python's logging with upstream's levels and locations.
+
+A thread of its own writes the lines, so that a slow disk or syslog never delays the daemon. Lines that do not
+fit into the queue are counted and reported. Levels are CTDB's numbers wherever this module takes or returns
+them: 0 ERROR, 1 WARNING, 3 NOTICE, 5 INFO, 10 DEBUG.
+"""
+
+from __future__ import annotations
+
+import copy
+import json
+import logging
+import logging.handlers
+import os
+import queue
+import socket
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable, Mapping
+from datetime import datetime
+from pathlib import Path
+from typing import TextIO
+
+from ctdbpy.errors import HostError
+from ctdbpy.host.logging.rate_limit import Floods
+from ctdbpy.host.logging.syslog import SYSLOG_METHODS, SyslogHandler
+from ctdbpy.wire.names import printable, with_node_names
+
+NOTICE = 25
+"""Python's number for a level that logging does not have: between INFO and WARNING."""
+
+QUEUE_LINES_MAX = 10_000
+# For the thread that writes. The daemon locks its memory, which fills the whole stack: usually 8 MiB.
+_STACK_BYTES = 512 << 10
+
+_LEVELS = ((0, logging.ERROR), (2, logging.WARNING), (4, NOTICE), (9, logging.INFO), (10, logging.DEBUG))
+"""(highest CTDB level, Python's level) in order."""
+
+_Queue = queue.Queue[logging.LogRecord | None]
+"""Lines for the thread that writes. None tells it to end."""
+
+logging.addLevelName(NOTICE, "NOTICE")
+
+
+def python_level(level: int) -> int:
+    """Return Python's level for CTDB's 0-10. Raises ValueError outside."""
+    for highest, name in _LEVELS:
+        if 0 <= level <= highest:
+            return name
+    raise ValueError(f"log level {level} is not from 0 to 10")
+
+
+class Logs:
+    """The open log. Everything logged below the logger `ctdbpy` goes there."""
+
+    def __init__(self, handler: logging.Handler, level: int, note: str | None) -> None:
+        self.note = note
+        """What the daemon should log first: that lines go elsewhere than configured. Usually None."""
+        self._level = level
+        self._handler = handler
+        self._lines = _Lines()
+        self._listener = _Writer(self._lines.waiting, handler)
+        self._logger = logging.getLogger("ctdbpy")
+        self._logger.propagate = False
+        self._logger.setLevel(python_level(level))
+        self._logger.addHandler(self._lines)
+        usual = threading.stack_size(_STACK_BYTES)
+        try:
+            self._listener.start()
+        finally:
+            threading.stack_size(usual)
+
+    @classmethod
+    def open(
+        cls,
+        location: str,
+        level: int,
+        *,
+        form: str = "text",
+        is_interactive: bool = False,
+        program: str = "ctdbpyd",
+    ) -> Logs:
+        """Start logging to `file:PATH` or `syslog[:METHOD]`. An interactive daemon logs to stderr.
+
+        form: text or json; syslog has a format of its own. Raises HostError if the location is not valid or
+        the file cannot be written. If there is no syslog, lines go to stderr until there is one, as upstream
+        does.
+        """
+        kind, _colon, rest = location.partition(":")
+        note: str | None = None
+        handler: logging.Handler
+        lines = _JsonFormatter(program) if form == "json" else _LineFormatter(program)
+        if is_interactive or (kind == "file" and rest in ("", "-")):
+            handler = logging.StreamHandler(sys.stderr)
+            handler.setFormatter(lines)
+        elif kind == "file":
+            handler = _LogFile(Path(rest))
+            handler.setFormatter(lines)
+        elif kind == "syslog" and rest in ("", *SYSLOG_METHODS):
+            syslog = SyslogHandler(rest, program)
+            note = syslog.connect()
+            handler = syslog
+        else:
+            raise HostError(f"cannot log to '{location}': write file:PATH, syslog or syslog:METHOD")
+        return cls(handler, level, note)
+
+    @property
+    def level(self) -> int:
+        """CTDB's number of the level in force, as it was set."""
+        return self._level
+
+    def set_level(self, level: int) -> None:
+        """Change the level. Raises ValueError outside 0-10."""
+        self._logger.setLevel(python_level(level))
+        self._level = level
+
+    def use_incident(self, incident: Callable[[], int | None]) -> None:
+        """Set what is called for each line to get the number of the recovery to which it belongs, or None."""
+        self._lines.incident = incident
+
+    def use_node_names(self, names: Callable[[], Mapping[int, str]]) -> None:
+        """Write the names of nodes behind their numbers. `names` is called for each line."""
+        self._lines.node_names = names
+
+    def reopen(self) -> str:
+        """Open the log file again after rotation. Returns a line for the log that says how it went."""
+        if not isinstance(self._handler, _LogFile):
+            return "there is no log file to reopen"
+        return self._handler.reopen()
+
+    @property
+    def lost(self) -> int:
+        """Lines dropped because the queue was full."""
+        return self._lines.lost
+
+    def close(self) -> None:
+        """Write all lines in the queue and stop. Lines logged later are lost."""
+        self._logger.removeHandler(self._lines)
+        self._lines.finish()
+        self._listener.stop()
+        self._handler.close()
+
+
+class _Writer(logging.handlers.QueueListener):
+    """The thread that writes the lines."""
+
+    def __init__(self, waiting: _Queue, handler: logging.Handler) -> None:
+        super().__init__(waiting, handler)
+        self._waiting = waiting
+
+    def enqueue_sentinel(self) -> None:
+        """Tell the thread to end. Waits for room: the queue is full if the log is slow."""
+        self._waiting.put(None)
+
+
+class _Lines(logging.handlers.QueueHandler):
+    """The daemon's end of the queue. It never waits, but counts lines that do not fit and reports them."""
+
+    def __init__(self) -> None:
+        self.waiting: _Queue = queue.Queue(QUEUE_LINES_MAX)
+        super().__init__(self.waiting)
+        self.lost = 0
+        self._unreported = 0
+        self._floods = Floods()
+        self.incident: Callable[[], int | None] = lambda: None
+        self.node_names: Callable[[], Mapping[int, str]] = dict
+
+    def prepare(self, record: logging.LogRecord) -> logging.LogRecord:
+        """Complete a line. Its incident is asked for now: another may begin before the line is written."""
+        prepared = copy.copy(record)
+        prepared.incident = self.incident()
+        text, trace = with_node_names(record.getMessage(), self.node_names()), _trace(record)
+        # The text becomes one line, even if it quotes names with line breaks. Lines of a traceback are
+        # indented, so that they cannot look like log lines.
+        prepared.msg = prepared.message = "\n".join((printable(text), *trace))
+        # JSON can keep the line breaks of the text.
+        prepared.lines = [*map(printable, text.split("\n")), *trace]
+        prepared.args = prepared.exc_info = prepared.exc_text = None
+        return prepared
+
+    def enqueue(self, record: logging.LogRecord) -> None:
+        """Put one line into the queue, unless there are too many similar ones or the queue is full."""
+        # At debug level all lines are wanted.
+        if record.levelno > logging.DEBUG and not self._floods.admits(record.msg, record.created):
+            return
+        for text in self._floods.left_out(record.created):
+            self._put(_warning(text))
+        self._put(record)
+
+    def _put(self, record: logging.LogRecord) -> None:
+        try:
+            if self._unreported:
+                text = f"{self._unreported} log lines were lost: the log is written too slowly"
+                self.queue.put_nowait(_warning(text))
+                self._unreported = 0
+            self.queue.put_nowait(record)
+        except queue.Full:
+            self.lost += 1
+            self._unreported += 1
+
+    def finish(self) -> None:
+        """Report the lines that were left out since the last report."""
+        for text in self._floods.left_out(0.0, at_end=True):
+            self._put(_warning(text))
+
+
+def _warning(text: str) -> logging.LogRecord:
+    return logging.makeLogRecord({"msg": text, "levelno": logging.WARNING, "created": time.time()})
+
+
+def _trace(record: logging.LogRecord) -> list[str]:
+    if not record.exc_info or record.exc_info[1] is None:
+        return []
+    lines = "".join(traceback.format_exception(record.exc_info[1])).splitlines()
+    return [f"  {printable(line)}" for line in lines]
+
+
+class _LogFile(logging.StreamHandler[TextIO]):
+    """A log file that can be opened again under the same name."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        super().__init__(self._open())
+
+    def _open(self) -> TextIO:
+        try:
+            fd = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
+        except OSError as error:
+            raise HostError(f"cannot log to '{self._path}': {error.strerror}") from error
+        return open(fd, "a", encoding="utf-8", errors="backslashreplace")
+
+    def reopen(self) -> str:
+        """Open the file that has the configured name now. If that fails, keep using the old one."""
+        try:
+            stream = self._open()
+        except HostError as error:
+            return f"{error}; still writing to the old file"
+        old = self.setStream(stream)
+        if old is not None:
+            old.close()
+        return f"log file '{self._path}' opened again"
+
+    def close(self) -> None:
+        """Close the file too."""
+        super().close()
+        self.stream.close()
+
+
+class _LineFormatter(logging.Formatter):
+    """`2026-01-31T12:00:00.123456+0100 HOST ctdbpyd[123]: NOTICE: text`: time and host as upstream."""
+
+    def __init__(self, program: str) -> None:
+        super().__init__()
+        self._prefix = f"{socket.gethostname()} {program}[{os.getpid()}]"
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Return the whole line, several when a traceback follows."""
+        zone = self.formatTime(record, "%z")
+        microseconds = int((record.created - int(record.created)) * 1e6)
+        when = f"{self.formatTime(record, '%Y-%m-%dT%H:%M:%S')}.{microseconds:06d}{zone}"
+        return f"{when} {self._prefix}: {logging.getLevelName(record.levelno)}: {record.getMessage()}"
+
+
+class _JsonFormatter(logging.Formatter):
+    """Writes each line as a JSON object, for programs that collect logs."""
+
+    def __init__(self, program: str) -> None:
+        super().__init__()
+        self._origin = {"host": socket.gethostname(), "program": program, "pid": os.getpid()}
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Return one line, even if the message has several."""
+        when = datetime.fromtimestamp(record.created).astimezone().isoformat(timespec="microseconds")
+        said = {"level": logging.getLevelName(record.levelno), "text": "\n".join(_lines_of(record))}
+        number = getattr(record, "incident", None)
+        # The number as well, because tools show generations as numbers.
+        about = {"incident": None if number is None else f"{number:08x}", "generation": number}
+        return json.dumps({"time": when, **self._origin, **said, **about}, ensure_ascii=False)
+
+
+def _lines_of(record: logging.LogRecord) -> list[str]:
+    lines: list[str] | None = getattr(record, "lines", None)
+    return [record.getMessage()] if lines is None else lines

@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A copy of the running program's own package, for the helpers that it starts later.
+
+A package manager replaces the installed files while the daemon runs, and a helper of another release may
+misunderstand the daemon. So the daemon copies the package when it starts. From then on `ctdbpy.__path__`
+leads to the copy, for this process and for all helpers that it starts.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+import ctdbpy
+from ctdbpy.errors import HostError
+
+_PREFIX: Final = "build-"
+#: Separate programs, which neither the daemon nor its helpers import.
+_LEFT_OUT: Final = frozenset({"admin", "api", "cache", "cli", "client", "lab", "services", "sim"})
+_SUFFIXES: Final = (".py", ".pyc", ".so")
+_CHUNK_BYTES: Final = 1 << 24
+
+
+class OwnBuild:
+    """The copy. It takes about 6 MB, and 10 ms of processor time."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self._installed = Path(ctdbpy.__path__[0]).parent
+        _import_from(root)
+
+    @classmethod
+    def keep(cls, directories: Iterable[Path]) -> OwnBuild:
+        """Copy the package into the first directory that can hold it, and use the copy from now on.
+
+        No other daemon may use these directories, because copies left there by killed daemons are removed.
+        Raises HostError with the reason for each directory.
+        """
+        choices = list(dict.fromkeys(directories))
+        for directory in choices:
+            for stale in directory.glob(f"{_PREFIX}*"):
+                shutil.rmtree(stale, ignore_errors=True)
+        problems: list[str] = []
+        for directory in choices:
+            root = directory / f"{_PREFIX}{os.getpid()}"
+            try:
+                if os.statvfs(directory).f_flag & os.ST_NOEXEC:
+                    problems.append(f"'{directory}' is mounted noexec")
+                    continue
+                root.mkdir(mode=0o700)
+                _copy(ctdbpy.__path__[0], str(root / "ctdbpy"), _LEFT_OUT)
+            except OSError as error:
+                shutil.rmtree(root, ignore_errors=True)
+                problems.append(f"'{directory}': {error.strerror}")
+            else:
+                return cls(root)
+        raise HostError(f"cannot copy the package 'ctdbpy': {'; '.join(problems)}")
+
+    def remove(self) -> None:
+        """Remove the copy. Helpers that are started later run the installed package."""
+        _import_from(self._installed)
+        shutil.rmtree(self.root, ignore_errors=True)
+
+
+def _import_from(root: Path) -> None:
+    """From now on, import all modules of the package from below this directory."""
+    for name, module in list(sys.modules.items()):
+        if name.partition(".")[0] == "ctdbpy" and hasattr(module, "__path__"):
+            module.__path__ = [str(root.joinpath(*name.split(".")))]
+
+
+def _copy(source: str, target: str, left_out: frozenset[str] = frozenset()) -> None:
+    """Copy everything that can be imported, with its times: Python compares them with compiled files."""
+    os.mkdir(target, 0o700)
+    with os.scandir(source) as entries:
+        for entry in entries:
+            if entry.is_dir():
+                if entry.name not in left_out:
+                    _copy(entry.path, f"{target}/{entry.name}")
+            elif entry.name.endswith(_SUFFIXES):
+                _copy_file(entry.path, f"{target}/{entry.name}")
+
+
+def _copy_file(source: str, target: str) -> None:
+    # This takes a third of the processor time that shutil needs for small files.
+    reading = os.open(source, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        writing = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        try:
+            while os.sendfile(writing, reading, None, _CHUNK_BYTES):
+                pass
+            status = os.fstat(reading)
+            os.utime(writing, ns=(status.st_atime_ns, status.st_mtime_ns))
+        finally:
+            os.close(writing)
+    finally:
+        os.close(reading)

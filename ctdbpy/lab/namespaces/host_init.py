@@ -1,0 +1,230 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Process 1 of a lab host: builds the host's root directory, then runs commands that arrive on its console.
+
+Each connection runs one command. The caller sends a JSON object and three file descriptors. The host answers
+with the process id, and later with the wait status. If the caller hangs up first, the command is killed with
+its group, unless it was started with "stay". When process 1 is killed, everything on the host ends at once:
+this is the power switch.
+
+    -> {"argv": [...], "env": {...}, "stay": false}  + stdin, stdout, stderr
+    <- {"pid": 17}                                   or {"error": "..."}
+    -> {"signal": 15}                                any number of times
+    <- {"status": 256}
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import selectors
+import shutil
+import signal
+import socket
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from typing import cast
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab import power
+from ctdbpy.lab.namespaces import kernel
+from ctdbpy.lab.namespaces.state_dirs import KEPT_PARTS, LOST_PARTS, HostKind, Place
+
+REQUEST_BYTES_MAX = 1 << 17
+_OWN_TREES = frozenset(("proc", "sys", "dev", "etc", "run", "tmp", "cluster", "power"))
+
+
+def main() -> None:
+    """Boot the host named on the command line. `ready_fd` gets "ok" or the error, and is closed."""
+    name, root, host, console_fd, ready_fd, kind = sys.argv[1:]
+    place = Place(name, Path(root))
+    ready = int(ready_fd)
+    # These descriptors came through an exec, but programs on the host must not inherit them.
+    os.set_inheritable(ready, False)
+    os.set_inheritable(int(console_fd), False)
+    try:
+        socket.sethostname(host)
+        kernel.make_mounts_private()
+        _build_root(place, host, cast(HostKind, kind))
+        console = Console(socket.socket(fileno=int(console_fd)))
+    except (LabError, OSError) as error:
+        os.write(ready, str(error).encode())
+        sys.exit(1)
+    os.write(ready, b"ok")
+    os.close(ready)
+    console.serve()
+
+
+def _build_root(place: Place, host: str, kind: HostKind) -> None:
+    """Build the host's root directory and enter it: the trees of its image, read-only, and its own parts."""
+    layout = place.layout()
+    image = layout.root_of(kind)
+    disk = place.disk(host)
+    for part in LOST_PARTS:
+        _empty(disk / part[1:])
+    new = str(place.new_root(host))
+    kernel.mount("tmpfs", new, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, "mode=755")
+    for entry in os.scandir(image):
+        target = f"{new}/{entry.name}"
+        if entry.is_symlink():
+            os.symlink(os.readlink(entry.path), target)
+        elif entry.is_dir():
+            os.mkdir(target, 0o755)
+            if entry.name not in _OWN_TREES:
+                kernel.bind(entry.path, target, read_only=True)
+    kernel.mount("proc", f"{new}/proc", "proc")
+    kernel.mount("sysfs", f"{new}/sys", "sysfs")
+    kernel.bind("/dev", f"{new}/dev")
+    for part in KEPT_PARTS + LOST_PARTS:
+        if os.path.isdir(new + part):
+            kernel.bind(str(disk / part[1:]), new + part)
+    if kind == "node":
+        os.makedirs(f"{new}/cluster", exist_ok=True)
+        if layout.cluster != "empty":
+            kernel.bind(str(place.cluster), f"{new}/cluster")
+        switch = new + os.path.dirname(power.SOCKET)
+        os.makedirs(switch, exist_ok=True)
+        kernel.bind(str(place.power), switch, read_only=True)
+    # Another image has its own Python, and the product from its package.
+    for tree in _program_trees() if image == Path("/") else ():
+        if not os.path.isdir(new + tree):
+            os.makedirs(new + tree)
+            kernel.bind(tree, new + tree, read_only=True)
+    kernel.mount("tmpfs", f"{new}/dev/shm", "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV)
+    kernel.enter_root(new)
+
+
+def _program_trees() -> list[str]:
+    """Return where this package and its interpreter are: a host's own /tmp would hide them there."""
+    package = Path(__file__).resolve().parents[3]
+    return sorted({str(package), sys.prefix, sys.base_prefix})
+
+
+def _empty(directory: Path) -> None:
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    directory.chmod(0o755 if directory.name == "run" else 0o1777)
+
+
+@dataclass(slots=True)
+class _Job:
+    """A running command. `caller` is None after the caller has hung up."""
+
+    pid: int
+    caller: socket.socket | None
+    stays: bool
+
+
+class Console:
+    """Runs commands for its callers, and reaps all orphans of the host."""
+
+    def __init__(self, listener: socket.socket) -> None:
+        self._listener = listener
+        self._selector = selectors.DefaultSelector()
+        self._selector.register(listener, selectors.EVENT_READ, self._welcome)
+        self._jobs: dict[int, _Job] = {}
+        self._wakeup, wakeup_write = socket.socketpair()
+        self._wakeup.setblocking(False)
+        wakeup_write.setblocking(False)
+        self._wakeup_write = wakeup_write
+        signal.set_wakeup_fd(wakeup_write.fileno(), warn_on_full_buffer=False)
+        signal.signal(signal.SIGCHLD, lambda _number, _frame: None)
+        self._selector.register(self._wakeup, selectors.EVENT_READ, self._reap)
+
+    def serve(self) -> None:
+        """Work until the power is switched off."""
+        while True:
+            for key, _events in self._selector.select():
+                key.data(key.fileobj)
+
+    def _welcome(self, _listener: socket.socket) -> None:
+        caller, _address = self._listener.accept()
+        self._selector.register(caller, selectors.EVENT_READ, self._start)
+
+    def _start(self, caller: socket.socket) -> None:
+        self._selector.unregister(caller)
+        message, descriptors, _flags, _address = socket.recv_fds(caller, REQUEST_BYTES_MAX, 3)
+        try:
+            if len(descriptors) != 3:
+                caller.close()  # The caller hung up before it sent a request.
+                return
+            request = json.loads(message)
+            pid = _spawn(request["argv"], request["env"], descriptors)
+        except OSError as error:
+            _tell(caller, {"error": error.strerror or str(error)})
+            caller.close()
+            return
+        finally:
+            for descriptor in descriptors:
+                os.close(descriptor)
+        self._jobs[pid] = _Job(pid, caller, bool(request["stay"]))
+        _tell(caller, {"pid": pid})
+        self._selector.register(caller, selectors.EVENT_READ, lambda _caller: self._hear(pid))
+
+    def _hear(self, pid: int) -> None:
+        job = self._jobs.get(pid)
+        if job is None or job.caller is None:
+            return  # The command has just ended, and `_reap` has handled that.
+        try:
+            message = job.caller.recv(REQUEST_BYTES_MAX)
+        except ConnectionError:
+            message = b""
+        if message:
+            # A command leaves the table when it is reaped, so the pid still belongs to it.
+            os.kill(pid, json.loads(message)["signal"])
+            return
+        self._let_go(job)
+        if not job.stays:
+            try:
+                os.killpg(pid, signal.SIGKILL)
+            except ProcessLookupError:
+                pass  # The command has just ended.
+
+    def _reap(self, _wakeup: socket.socket) -> None:
+        try:
+            self._wakeup.recv(4096)
+        except BlockingIOError:
+            pass
+        while True:
+            try:
+                pid, status = os.waitpid(-1, os.WNOHANG)
+            except ChildProcessError:
+                return
+            if pid == 0:
+                return
+            job = self._jobs.pop(pid, None)
+            if job is not None and job.caller is not None:
+                _tell(job.caller, {"status": status})
+                self._let_go(job)
+
+    def _let_go(self, job: _Job) -> None:
+        assert job.caller is not None, "a caller is let go once"
+        self._selector.unregister(job.caller)
+        job.caller.close()
+        job.caller = None
+
+
+def _spawn(argv: list[str], env: dict[str, str], descriptors: list[int]) -> int:
+    for descriptor in descriptors:
+        # Received descriptors are inheritable. A daemon would keep the files of its starter open.
+        os.set_inheritable(descriptor, False)
+    moves = [(os.POSIX_SPAWN_DUP2, source, target) for target, source in enumerate(descriptors)]
+    # Python ignores SIGPIPE, but programs on the host expect it as a shell would leave it.
+    restored = [signal.SIGPIPE, signal.SIGXFSZ]
+    # Look for the program in the host's PATH, not in that of the program that built the lab.
+    program = shutil.which(argv[0], path=env["PATH"])
+    if program is None:
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), argv[0])
+    return os.posix_spawn(program, argv, env, file_actions=moves, setsid=True, setsigdef=restored)
+
+
+def _tell(caller: socket.socket, answer: dict[str, object]) -> None:
+    try:
+        caller.send(json.dumps(answer).encode())
+    except (BrokenPipeError, ConnectionError):
+        pass  # The next read notices that the caller has hung up.
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The lab's keeper: the only process outside the lab. It ends the lab and deletes its directory.
+
+It does so when it is told to, or when the lab's owner dies. If the keeper itself is killed, the kernel kills
+the switch, and with it every host. Then only the directory is left, which `places.sweep` finds.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import sys
+from pathlib import Path
+from types import FrameType
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab.namespaces import kernel, state_dirs, switch
+from ctdbpy.lab.namespaces.state_dirs import Actor, Keeping, Place
+
+
+def main() -> None:
+    """Keep the lab named on the command line. With owner pid 0 it stays up until it is told to go down."""
+    name, root, owner_pid, ready_fd = sys.argv[1:]
+    place = Place(name, Path(root))
+    ready = int(ready_fd)
+    os.set_inheritable(ready, False)
+    signal.signal(signal.SIGTERM, _leave)
+    switch_pid: int | None = None
+    try:
+        owner = int(owner_pid)
+        # Done first: if the owner is gone already, this raises an error and nothing is built.
+        watched = [os.pidfd_open(owner)] if owner else []
+        place.write_keeping(Keeping(Actor.of(os.getpid()), Actor.of(owner) if owner else None))
+        switch_pid = _start_switch(place, ready)
+        os.close(ready)
+        # Wait until the switch has gone down, because it was told to, or until the owner dies.
+        select.select([os.pidfd_open(switch_pid), *watched], [], [])
+    finally:
+        if switch_pid is not None:
+            os.kill(switch_pid, signal.SIGKILL)
+            # Returns when every process of the lab is gone, because process 1 is the last one to end.
+            os.waitpid(switch_pid, 0)
+        state_dirs.remove(place)
+
+
+def _start_switch(place: Place, ready: int) -> int:
+    kernel.unshare(kernel.CLONE_NEWPID)
+    lifeline_read, lifeline_write = os.pipe()
+    pid = os.fork()
+    if pid:
+        os.close(lifeline_read)
+        return pid
+    os.close(lifeline_write)
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    kernel.die_with_parent(signal.SIGKILL)
+    if select.select([lifeline_read], [], [], 0)[0]:
+        os._exit(1)  # The keeper died before this process was set to die with it.
+    try:
+        switch.main(place, ready)
+    except (LabError, OSError) as error:
+        print(f"switch: {error}", file=sys.stderr, flush=True)
+        os._exit(1)
+    os._exit(0)
+
+
+def _leave(_number: int, _frame: FrameType | None) -> None:
+    sys.exit(0)
+
+
+if __name__ == "__main__":
+    main()

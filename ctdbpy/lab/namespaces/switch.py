@@ -1,0 +1,574 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The lab's switch: process 1 of the lab. It has the two bridges, and controls each host's power and cables.
+
+It lives in namespaces of its own, so nothing in the lab touches the machine's network or mounts. When it is
+killed, the kernel ends every host with it. It serves one JSON request per connection on the lab's control
+socket. If it cannot carry out a request, it answers `{"error": ...}`. Nodes can use it as well, like a
+managed power strip: `lab.power` shows their requests.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import selectors
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab import power
+from ctdbpy.lab.namespaces import disks, kernel
+from ctdbpy.lab.namespaces.state_dirs import HostKind, Layout, Place
+from ctdbpy.lab.namespaces.wan_emulator import Distance, Line
+from ctdbpy.lab.waiting import wait_until
+
+SIDES = ("private", "public")
+_CABLE = {"private": "priv", "public": "pub"}
+_NET = {"private": "10.77.0", "public": "10.78.0"}
+#: The last byte of the first address of each kind of host. Public addresses begin at 200.
+_FIRST: dict[HostKind, int] = {"node": 1, "client": 101, "server": 151}
+_NODES_MAX = 100
+_CLIENTS_MAX = 50
+_BOOT_LIMIT_S = 20.0
+_COMMAND_LIMIT_S = 10.0
+_FREEZE_LIMIT_S = 5.0
+_REQUEST_BYTES_MAX = 1 << 16
+_NOBODYS_CARD = "02:00:00:ff:ff:ff"
+_HOST_NAMESPACES = (
+    kernel.CLONE_NEWNS | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC | kernel.CLONE_NEWPID | kernel.CLONE_NEWNET
+)
+
+
+@dataclass(slots=True)
+class Host:
+    """A host as the switch sees it. `pid`: its process 1, or None while it has no power."""
+
+    name: str
+    number: int
+    kind: HostKind
+    pid: int | None = None
+    is_frozen: bool = False
+    cuts: dict[str, str] = field(default_factory=dict)
+    #: (side, address) of each peer that does not get this host's packets.
+    silenced: set[tuple[str, str]] = field(default_factory=set)
+    #: By side: the long line at whose far end this host is.
+    lines: dict[str, Line] = field(default_factory=dict)
+
+    @property
+    def sides(self) -> tuple[str, ...]:
+        return ("public",) if self.kind == "client" else SIDES
+
+    def address(self, side: str) -> str:
+        """Return the host's address, whose last byte is the same on both sides."""
+        return f"{_NET[side]}.{_FIRST[self.kind] + self.number}"
+
+    def port(self, side: str) -> str:
+        """Return the name of the cable's end at the switch."""
+        return f"{self.name}-{_CABLE[side]}"
+
+    def interface(self, side: str) -> str:
+        """Return the name of the cable's end in the host."""
+        return f"{_CABLE[side]}0"
+
+
+def hosts_of(layout: Layout) -> dict[str, Host]:
+    """Return the hosts of a lab by name: n0, n1 …, c0, c1 … and its servers."""
+    nodes, clients = layout.nodes, layout.clients
+    if not 0 <= nodes <= _NODES_MAX or not 0 <= clients <= _CLIENTS_MAX or nodes + clients == 0:
+        raise LabError(
+            f"cannot build a lab of {nodes} nodes and {clients} clients: "
+            f"give 0 to {_NODES_MAX} nodes and 0 to {_CLIENTS_MAX} clients, and at least one host"
+        )
+    named = [Host(f"n{number}", number, "node") for number in range(nodes)]
+    named += [Host(f"c{number}", number, "client") for number in range(clients)]
+    named += [Host(name, number, "server") for number, name in enumerate(layout.servers)]
+    return {host.name: host for host in named}
+
+
+class Switch:
+    """Power and cables of every host of one lab."""
+
+    def __init__(self, place: Place) -> None:
+        self._place = place
+        self._layout = place.layout()
+        self._hosts = hosts_of(self._layout)
+        self._fuse_server: subprocess.Popen[bytes] | None = None
+        self._is_up = True
+        #: How many long lines there have been. Each has a bridge of its own name.
+        self._lines = 0
+        self._deeds: dict[str, Callable[[dict[str, str]], object]] = {
+            "status": lambda _request: self.status(),
+            "power-on": lambda request: self.power_on([self._host(request)]),
+            "power-off": lambda request: self.power_off(self._host(request)),
+            "cut": lambda request: self.cut(self._host(request), request["side"], request["manner"]),
+            "silence": lambda request: self.silence(
+                self._host(request), self._host({"host": request["peer"]}), request["side"]
+            ),
+            "mend": lambda request: self.mend(self._host(request)),
+            "delay": lambda request: self.delay(
+                [self._host({"host": name}) for name in request["hosts"].split()],
+                request["side"],
+                Distance(*(float(request[name]) for name in ("ms", "jitter", "loss"))),
+            ),
+            "freeze": lambda request: self.freeze(self._host(request)),
+            "thaw": lambda request: self.thaw(self._host(request)),
+            "limit-disk": lambda request: self.limit_disk(self._host(request), int(request["megabytes"])),
+            "pause-cluster": lambda _request: self.signal_fuse_server(signal.SIGSTOP),
+            "resume-cluster": lambda _request: self.signal_fuse_server(signal.SIGCONT),
+            "down": lambda _request: self.down(),
+        }
+
+    def build(self) -> None:
+        """Set up the bridges and the hosts' disks, and switch every host on."""
+        kernel.mount("proc", "/proc", "proc")
+        lines = ["link set lo up"]
+        for side in SIDES:
+            lines += [f"link add {side} type bridge mcast_snooping 0", f"link set {side} up"]
+        _ip(lines)
+        for setting in Path("/proc/sys/net/bridge").glob("bridge-nf-call-*"):
+            # A real switch runs no firewall, and costs the sender no processor time for it. Each network
+            # namespace has its own setting.
+            setting.write_text("0")
+        addresses: dict[str, str] = {}
+        for host in self._hosts.values():
+            addresses[host.name] = host.address(host.sides[0])
+            addresses[f"{host.name}-pub"] = host.address("public")
+        for host in self._hosts.values():
+            disks.prepare(self._place, host.name, addresses, self._layout.root_of(host.kind))
+        if self._layout.cluster == "fuse":
+            self._start_fuse_server()
+        self.power_on(list(self._hosts.values()))
+
+    def serve(self, control: socket.socket, strip: socket.socket) -> None:
+        """Answer requests until told to go down. Requests that arrive on `strip` are from nodes."""
+        wakeup, wakeup_write = socket.socketpair()
+        wakeup.setblocking(False)
+        wakeup_write.setblocking(False)
+        signal.set_wakeup_fd(wakeup_write.fileno(), warn_on_full_buffer=False)
+        signal.signal(signal.SIGCHLD, lambda _number, _frame: None)
+        with selectors.DefaultSelector() as selector:
+            for listener, answer in ((control, self._answer), (strip, self._answer_node)):
+                welcome = partial(self._welcome, selector, answer)
+                selector.register(listener, selectors.EVENT_READ, welcome)
+            selector.register(wakeup, selectors.EVENT_READ, lambda _wakeup: wakeup.recv(4096))
+            while self._is_up:
+                for key, _events in selector.select():
+                    key.data(key.fileobj)
+                    self._reap()
+
+    # --- power ------------------------------------------------------------------------------------
+
+    def power_on(self, hosts: list[Host]) -> None:
+        """Boot hosts at the same time. Raises `LabError` with the first reason why one did not come up."""
+        booting: list[tuple[Host, int]] = []
+        for host in hosts:
+            if host.pid is not None:
+                raise LabError(f"cannot power on '{host.name}': it has power")
+            ready = self._boot(host)
+            booting.append((host, ready))
+        for host, _ready in booting:
+            self._plug_in(host)
+        for host, ready in booting:
+            report = _read_report(ready)
+            if report != "ok":
+                raise LabError(f"cannot power on '{host.name}': {report}")
+
+    def power_off(self, host: Host) -> None:
+        """Switch a host off: all its processes end at once, and its peers get no packet about it."""
+        pid = self._pid(host)
+        # Cables first: the kernel closes the sockets of a killed process properly, but a dead machine sends
+        # nothing. The cables may be gone already, if an earlier attempt has failed half-way.
+        _ip([f"link delete {host.port(side)}" for side in host.sides], keep_going=True)
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+        host.pid = None
+        host.is_frozen = False
+
+    def freeze(self, host: Host) -> None:
+        """Pause a host: stop all its processes. Its kernel still answers pings and acknowledges TCP."""
+        pid = self._pid(host)
+        deadline_s = time.monotonic() + _FREEZE_LIMIT_S
+        # Process 1 first, so that no new command starts. The others may fork until all of them are stopped.
+        os.kill(pid, signal.SIGSTOP)
+        told: set[int] = set()
+        while running := [other for other, state in _processes(pid) if not _stands(state, other in told)]:
+            if time.monotonic() > deadline_s:
+                raise LabError(f"cannot freeze '{host.name}': processes {running} still run")
+            for other in running:
+                _signal(other, signal.SIGSTOP)
+                told.add(other)
+            time.sleep(0.001)
+        host.is_frozen = True
+
+    def thaw(self, host: Host) -> None:
+        """Let all processes of a paused host go on."""
+        for other, _state in _processes(self._pid(host)):
+            _signal(other, signal.SIGCONT)
+        host.is_frozen = False
+
+    def limit_disk(self, host: Host, megabytes: int) -> None:
+        """Give a host without power a separate file system for /var/lib/ctdb. Power cuts do not empty it."""
+        if host.pid is not None:
+            raise LabError(f"cannot change the disks of '{host.name}': it has power")
+        part, new = self._place.disk(host.name) / "var/lib/ctdb", self._place.new_root(host.name)
+        options = f"size={megabytes}m,mode=755"
+        kernel.mount("tmpfs", str(new), "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, options)
+        shutil.copytree(part, new, dirs_exist_ok=True)
+        # From now on hosts find it in place of the directory, which is still seen outside of the lab.
+        kernel.bind(str(new), str(part))
+
+    # --- the shared directory ---------------------------------------------------------------------
+
+    def signal_fuse_server(self, number: signal.Signals) -> None:
+        """Pause or resume the server of /cluster. While it is paused, every access on every node waits."""
+        if self._fuse_server is None:
+            raise LabError("cannot pause or resume '/cluster': this lab has no FUSE server for it")
+        self._fuse_server.send_signal(number)
+
+    def _start_fuse_server(self) -> None:
+        """Mount the shared directory over itself. All nodes get this one mount, so its locks hold for all."""
+        directory = str(self._place.cluster)
+        options = "attr_timeout=0,entry_timeout=0,direct_io"
+        self._fuse_server = subprocess.Popen(["bindfs", "-f", "-o", options, directory, directory])
+        wait_until("bindfs serves '/cluster'", lambda: os.path.ismount(directory), timeout_s=_BOOT_LIMIT_S)
+
+    # --- cables -----------------------------------------------------------------------------------
+
+    def cut(self, host: Host, side: str, manner: str) -> None:
+        """Cut a cable. `manner` is "pulled" (the host sees no carrier) or "silent" (packets just vanish)."""
+        if manner not in ("pulled", "silent"):
+            raise LabError(f"cannot cut '{host.name}' in manner '{manner}': give 'pulled' or 'silent'")
+        for each in self._sides(host, side):
+            host.cuts[each] = manner
+        if host.pid is not None:
+            self._set_cables(host)
+
+    def silence(self, host: Host, peer: Host, side: str) -> None:
+        """Drop what a host sends to one peer. It still hears the peer, and all others still hear it."""
+        for each in self._sides(host, side):
+            if each in peer.sides:
+                host.silenced.add((each, peer.address(each)))
+        if host.pid is not None:
+            self._set_neighbours(host)
+
+    def mend(self, host: Host) -> None:
+        """Connect all cables of a host again, and let all others hear it."""
+        host.cuts.clear()
+        if host.pid is not None:
+            self._set_cables(host)
+            # When these entries are gone, the host asks for the true hardware addresses again.
+            lines = [f"neigh del {address} dev {host.interface(side)}" for side, address in host.silenced]
+            _ip(lines, into=host.pid, keep_going=True)
+        host.silenced.clear()
+
+    def delay(self, hosts: list[Host], side: str, distance: Distance) -> None:
+        """Put hosts at the far end of a long line: near each other, and far from all others."""
+        names = {host.name for host in hosts}
+        for each in {each for host in hosts for each in self._sides(host, side)}:
+            line = hosts[0].lines.get(each)
+            if line is not None and line.hosts == names and not distance.is_none:
+                line.set(distance)
+                continue
+            left = {host.lines.pop(each) for host in hosts if each in host.lines}
+            if not distance.is_none:
+                self._lines += 1
+                line = Line(f"line{self._lines}", each, distance, _ip)
+                line.hosts = names
+                for host in hosts:
+                    host.lines[each] = line
+            for host in hosts:
+                if host.pid is not None:
+                    self._set_cables(host)
+            for old in left:
+                old.hosts -= names
+                if not old.hosts:
+                    old.close()
+
+    def _set_neighbours(self, host: Host) -> None:
+        """Direct packets for these peers to a card that does not exist. Replies to ARP still arrive."""
+        lines = [
+            f"neigh replace {address} lladdr {_NOBODYS_CARD} dev {host.interface(side)} nud permanent"
+            for side, address in host.silenced
+        ]
+        if lines:
+            _ip(lines, into=host.pid)
+
+    def _sides(self, host: Host, side: str) -> tuple[str, ...]:
+        if side == "all":
+            return host.sides
+        if side not in host.sides:
+            raise LabError(
+                f"cannot cut '{host.name}' on side '{side}': give one of {', '.join(host.sides)}, all"
+            )
+        return (side,)
+
+    def _set_cables(self, host: Host) -> None:
+        lines = []
+        for side in host.sides:
+            manner = host.cuts.get(side)
+            bridge = host.lines[side].name if side in host.lines else side
+            lines.append(
+                f"link set {host.port(side)} {'nomaster' if manner == 'silent' else f'master {bridge}'}"
+            )
+            lines.append(f"link set {host.port(side)} {'down' if manner == 'pulled' else 'up'}")
+        _ip(lines)
+
+    # --- the rest ---------------------------------------------------------------------------------
+
+    def status(self) -> list[dict[str, object]]:
+        """Return a row for each host."""
+        return [
+            {
+                "name": host.name,
+                "power": "off" if host.pid is None else "frozen" if host.is_frozen else "on",
+                "addresses": {side: host.address(side) for side in host.sides},
+                "cuts": dict(host.cuts),
+                "silenced": sorted(host.silenced),
+                "distances": {side: str(line.distance) for side, line in host.lines.items()},
+                "processes": 0 if host.pid is None else len(_processes(host.pid)),
+            }
+            for host in self._hosts.values()
+        ]
+
+    def down(self) -> None:
+        """End the lab. The kernel kills every host when this process has ended."""
+        self._is_up = False
+
+    def _welcome(
+        self, selector: selectors.BaseSelector, answer: Callable[[bytes], bytes], listener: socket.socket
+    ) -> None:
+        caller, _address = listener.accept()
+        caller.settimeout(_COMMAND_LIMIT_S)
+        # Do not wait for the request here: the host may be paused, or lose its power, before it has sent one.
+        selector.register(caller, selectors.EVENT_READ, partial(self._hear, selector, answer))
+
+    @staticmethod
+    def _hear(
+        selector: selectors.BaseSelector, answer: Callable[[bytes], bytes], caller: socket.socket
+    ) -> None:
+        selector.unregister(caller)
+        with caller:
+            try:
+                message = caller.recv(_REQUEST_BYTES_MAX)
+                if message:
+                    caller.send(answer(message))
+            except OSError:
+                pass  # The caller did not wait. Its request has been carried out all the same.
+
+    def _answer(self, message: bytes) -> bytes:
+        try:
+            request = json.loads(message)
+            deed = self._deeds.get(request["deed"])
+            if deed is None:
+                raise LabError(f"cannot do '{request['deed']}': the switch knows {', '.join(self._deeds)}")
+            answer: dict[str, object] = {"result": deed(request)}
+        except (LabError, OSError) as error:
+            answer = {"error": str(error)}
+        return json.dumps(answer).encode()
+
+    def _answer_node(self, message: bytes) -> bytes:
+        """Answer a node's request, like "off 10.77.0.2", with the host's new state or with the error."""
+        deed, _blank, address = message.decode(errors="replace").partition(" ")
+        nodes = {each.address("private"): each for each in self._hosts.values() if each.kind == "node"}
+        host = nodes.get(address)
+        if host is None:
+            return f"no node has the private address '{address}'".encode()
+        try:
+            if deed == "off" and host.pid is not None:
+                self.power_off(host)
+            elif deed == "on" and host.pid is None:
+                self.power_on([host])
+        except (LabError, OSError) as error:
+            return str(error).encode()[: power.MESSAGE_BYTES_MAX]
+        return b"off" if host.pid is None else b"on"
+
+    def _reap(self) -> None:
+        for host in self._hosts.values():
+            if host.pid is not None and os.waitpid(host.pid, os.WNOHANG) != (0, 0):
+                # Another program has killed its process 1. What is left of its cables would prevent a boot.
+                host.pid = None
+                host.is_frozen = False
+                _ip([f"link delete {host.port(side)}" for side in host.sides], keep_going=True)
+
+    def _host(self, request: dict[str, str]) -> Host:
+        host = self._hosts.get(request["host"])
+        if host is None:
+            raise LabError(f"cannot find host '{request['host']}': the lab has {', '.join(self._hosts)}")
+        return host
+
+    def _pid(self, host: Host) -> int:
+        if host.pid is None:
+            raise LabError(f"cannot reach '{host.name}': it has no power")
+        return host.pid
+
+    def _boot(self, host: Host) -> int:
+        """Start the host's process 1 in namespaces of its own. Returns the pipe on which it reports."""
+        console = self._place.console(host.name)
+        console.unlink(missing_ok=True)
+        ready_read, ready_write = os.pipe()
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+                listener.bind(str(console))
+                listener.listen(64)
+                argv = [
+                    sys.executable,
+                    "-m",
+                    "ctdbpy.lab.namespaces.host_init",
+                    self._place.name,
+                    str(self._place.root),
+                    host.name,
+                    str(listener.fileno()),
+                    str(ready_write),
+                    host.kind,
+                ]
+                host.pid = _fork_apart(argv, (listener.fileno(), ready_write))
+        finally:
+            os.close(ready_write)
+        return ready_read
+
+    def _plug_in(self, host: Host) -> None:
+        pid = self._pid(host)
+        outside = []
+        inside = ["link set lo up"]
+        for index, side in enumerate(host.sides):
+            kind = list(_FIRST).index(host.kind)
+            # Always the same hardware address: neighbours still know the one from before a power cut.
+            card = f"02:00:00:0{index}:0{kind}:{host.number:02x}"
+            far_end = f"name {host.interface(side)} address {card} netns {pid}"
+            outside.append(f"link add {host.port(side)} type veth peer {far_end}")
+            inside.append(f"addr add {host.address(side)}/24 broadcast + dev {host.interface(side)} nodad")
+            inside.append(f"link set {host.interface(side)} up")
+        _ip(outside)
+        self._set_cables(host)
+        _ip(inside, into=pid)
+        self._set_neighbours(host)
+
+
+def main(place: Place, ready: int) -> None:
+    """Build the lab and serve it, as its process 1. `ready` gets "ok" or the error."""
+    kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWNET | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC)
+    kernel.make_mounts_private()
+    with (
+        socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as control,
+        socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as strip,
+    ):
+        try:
+            switch = Switch(place)
+            for listener, path in (
+                (control, place.control),
+                (strip, place.power / os.path.basename(power.SOCKET)),
+            ):
+                listener.bind(str(path))
+                path.chmod(0o600)
+                listener.listen(16)
+            switch.build()
+        except (LabError, OSError) as error:
+            os.write(ready, str(error).encode())
+            raise
+        os.write(ready, b"ok")
+        os.close(ready)
+        switch.serve(control, strip)
+
+
+def _fork_apart(argv: list[str], kept: tuple[int, ...]) -> int:
+    """Run `argv` as process 1 of new namespaces. Returns its pid; it becomes a child of this process.
+
+    A process may leave its pid namespace only once, so a short-lived child does it for each host.
+    """
+    report_read, report_write = os.pipe()
+    middle = os.fork()
+    if middle == 0:
+        try:
+            kernel.unshare(_HOST_NAMESPACES)
+            pid = os.fork()
+            if pid == 0:
+                for descriptor in kept:
+                    os.set_inheritable(descriptor, True)
+                signal.set_wakeup_fd(-1)
+                os.execv(argv[0], argv)
+            os.write(report_write, str(pid).encode())
+        except BaseException as error:
+            os.write(report_write, f"!{error}".encode())
+        finally:
+            os._exit(0)
+    os.close(report_write)
+    os.waitpid(middle, 0)
+    report = _read_report(report_read)
+    if not report.isdigit():
+        raise LabError(f"cannot start process 1 of a host: {report.lstrip('!') or 'it ended at once'}")
+    return int(report)
+
+
+def _read_report(descriptor: int) -> str:
+    """Read the report of a starting process until that closes its end."""
+    report = b""
+    deadline_s = time.monotonic() + _BOOT_LIMIT_S
+    try:
+        while True:
+            left_s = deadline_s - time.monotonic()
+            if left_s <= 0 or not select.select([descriptor], [], [], left_s)[0]:
+                return f"no report within {_BOOT_LIMIT_S:g} s"
+            part = os.read(descriptor, 4096)
+            if not part:
+                return report.decode(errors="replace")
+            report += part
+    finally:
+        os.close(descriptor)
+
+
+def _processes(init: int) -> list[tuple[int, str]]:
+    """Return the processes of the host with this process 1, each with its state letter."""
+    space = os.readlink(f"/proc/{init}/ns/pid")
+    found = []
+    for entry in Path("/proc").iterdir():
+        if entry.name.isdigit():
+            try:
+                if os.readlink(entry / "ns" / "pid") == space:
+                    stat = (entry / "stat").read_text(encoding="ascii", errors="replace")
+                    found.append((int(entry.name), stat.rpartition(")")[2].split()[0]))
+            except OSError:
+                pass  # The process has just ended.
+    return found
+
+
+def _stands(state: str, is_told: bool) -> bool:
+    """Return whether a process can do nothing more.
+
+    A process in the kernel (state D) stops before it returns to its own code. One that waits in vfork for a
+    stopped child stays there until both go on.
+    """
+    return state in "TtZX" or (state == "D" and is_told)
+
+
+def _signal(pid: int, number: signal.Signals) -> None:
+    try:
+        os.kill(pid, number)
+    except ProcessLookupError:
+        pass
+
+
+def _ip(lines: list[str], *, into: int | None = None, keep_going: bool = False) -> None:
+    """Run ip(8) commands in the switch's network, or in that of process `into`."""
+    enter = [] if into is None else ["nsenter", f"--net=/proc/{into}/ns/net"]
+    try:
+        done = subprocess.run(
+            [*enter, "ip", *(["-force"] if keep_going else []), "-batch", "-"],
+            input="\n".join(lines) + "\n",
+            capture_output=True,
+            text=True,
+            timeout=_COMMAND_LIMIT_S,
+            check=False,
+        )
+    except subprocess.TimeoutExpired as error:
+        raise LabError(f"cannot run ip commands {lines}: no end within {error.timeout:g} s") from None
+    if done.returncode != 0 and not keep_going:
+        raise LabError(f"cannot run ip commands {lines}: {done.stderr.strip() or done.stdout.strip()}")

@@ -1,0 +1,212 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A long line between some hosts of a lab and all others: it takes time, and loses some of its packets.
+
+The hosts at the far end share a bridge. A process carries frames between that bridge and the lab's own one.
+It works in user space, because the kernels of many test machines have no netem. If the process ends, the line
+is cut.
+
+    LINE-a ── process ── LINE-b      two network devices of this process, each in one of the bridges
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import select
+import struct
+import subprocess
+import sys
+import time
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from typing import IO, Final
+
+from ctdbpy.errors import LabError
+
+_START_LIMIT_S: Final = 20.0
+_END_LIMIT_S: Final = 5.0
+_ROUND_TRIP_MS_MAX: Final = 60_000.0
+_TUNSETIFF: Final = 0x400454CA
+_IFF_TAP_WITHOUT_HEADER: Final = 0x0002 | 0x1000
+_FRAME_BYTES_MAX: Final = 65536
+#: Frames that are under way in one direction. Further ones are lost, as in a router whose buffer is full.
+_FRAMES_MAX: Final = 50_000
+#: Frames that are read from one device before the other one has its turn.
+_FRAMES_A_TURN: Final = 64
+#: A busy machine must not make the line longer than it was asked to be.
+_NICENESS: Final = -15
+
+
+@dataclass(frozen=True, slots=True)
+class Distance:
+    """What a line does to frames.
+
+    round_trip_ms: Both ways together. jitter_ms: Each way takes up to this much longer, by chance; frames
+    stay in order. loss_percent: Of the frames in each direction; with 100 the line is cut.
+    """
+
+    round_trip_ms: float = 0.0
+    jitter_ms: float = 0.0
+    loss_percent: float = 0.0
+
+    def __post_init__(self) -> None:
+        """Raise `LabError` if no line can be like that."""
+        for name, value, limit in (
+            ("round trip", self.round_trip_ms, _ROUND_TRIP_MS_MAX),
+            ("jitter", self.jitter_ms, _ROUND_TRIP_MS_MAX),
+            ("loss", self.loss_percent, 100.0),
+        ):
+            if not 0 <= value <= limit:
+                raise LabError(f"cannot make a line with a {name} of {value:g}: give 0 to {limit:g}")
+
+    @property
+    def is_none(self) -> bool:
+        """True if the hosts are where all others are."""
+        return self == Distance()
+
+    def __str__(self) -> str:
+        jitter = f" +{self.jitter_ms:g}" if self.jitter_ms else ""
+        return f"{self.round_trip_ms:g}{jitter}ms" + (f",{self.loss_percent:g}%" if self.loss_percent else "")
+
+
+class Line:
+    """A line from the switch's bridge `near` to a new bridge `name`, in this process's network."""
+
+    def __init__(self, name: str, near: str, distance: Distance, run_ip: Callable[[list[str]], None]) -> None:
+        self.name = name
+        self.distance = distance
+        #: The hosts at the far end.
+        self.hosts: set[str] = set()
+        self._run_ip = run_ip
+        self._process = subprocess.Popen(
+            [sys.executable, "-m", "ctdbpy.lab.namespaces.wan_emulator", f"{name}-a", f"{name}-b"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
+        try:
+            self.set(distance)
+            assert self._process.stdout is not None
+            if not select.select([self._process.stdout], [], [], _START_LIMIT_S)[0]:
+                raise LabError(f"cannot make a line: its process says nothing for {_START_LIMIT_S:g} s")
+            if self._process.stdout.readline() != b"up\n":
+                raise LabError("cannot make a line: its process ended (is there a /dev/net/tun?)")
+            run_ip(
+                [
+                    f"link add {name} type bridge mcast_snooping 0",
+                    f"link set {name} up",
+                    *(f"link set {name}-{end} txqueuelen 10000" for end in "ab"),
+                    f"link set {name}-a master {near} up",
+                    f"link set {name}-b master {name} up",
+                ]
+            )
+        except BaseException:
+            self._end()
+            raise
+
+    def set(self, distance: Distance) -> None:
+        """Change the line. Frames that are under way arrive as they would have."""
+        self.distance = distance
+        assert self._process.stdin is not None
+        words = (distance.round_trip_ms, distance.jitter_ms, distance.loss_percent)
+        try:
+            self._process.stdin.write(" ".join(map(str, words)).encode() + b"\n")
+            self._process.stdin.flush()
+        except BrokenPipeError:
+            raise LabError(f"cannot change line '{self.name}': its process has ended") from None
+
+    def close(self) -> None:
+        """Remove the line and the bridge at its far end."""
+        self._end()
+        self._run_ip([f"link delete {self.name}"])
+
+    def _end(self) -> None:
+        assert self._process.stdin is not None and self._process.stdout is not None
+        with contextlib.suppress(BrokenPipeError):
+            self._process.stdin.close()
+        try:
+            self._process.wait(_END_LIMIT_S)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            self._process.wait(_END_LIMIT_S)
+        self._process.stdout.close()
+
+
+class _Way:
+    """One direction of a line: the frames that are under way, in order."""
+
+    def __init__(self, source: int, target: int) -> None:
+        self.source = source
+        self._target = target
+        self._frames: deque[tuple[float, bytes]] = deque()
+        self._last_s = 0.0
+
+    def take(self, distance: Distance, random: Random) -> None:
+        """Take frames from the source, and decide on each when it arrives and whether it is lost."""
+        began_s = time.monotonic() + distance.round_trip_ms / 2000
+        for _ in range(_FRAMES_A_TURN):
+            try:
+                frame = os.read(self.source, _FRAME_BYTES_MAX)
+            except (BlockingIOError, OSError):
+                return  # Nothing is left, or the device is not up yet.
+            if len(self._frames) >= _FRAMES_MAX or random.random() * 100 < distance.loss_percent:
+                continue
+            arrival_s = began_s + random.random() * distance.jitter_ms / 1000
+            self._last_s = max(self._last_s, arrival_s)
+            self._frames.append((self._last_s, frame))
+
+    def deliver(self) -> float:
+        """Deliver the frames that have arrived. Returns the seconds until the next one does."""
+        now_s = time.monotonic()
+        while self._frames and self._frames[0][0] <= now_s:
+            # The device's queue may be full, or the device not up yet. The frame is lost then.
+            with contextlib.suppress(OSError):
+                os.write(self._target, self._frames.popleft()[1])
+        return self._frames[0][0] - now_s if self._frames else 1.0
+
+
+def main() -> None:
+    """Carry frames between two new devices until stdin ends. Each line on stdin is a new distance."""
+    near, far = (_open_device(name) for name in sys.argv[1:])
+    with contextlib.suppress(OSError):
+        os.setpriority(os.PRIO_PROCESS, 0, _NICENESS)
+        # Where the kernel shares processors by session, niceness counts only within one.
+        os.setsid()
+        Path("/proc/self/autogroup").write_text(str(_NICENESS), encoding="ascii")
+    random = Random()
+    distance = _read_distance(sys.stdin.buffer)
+    if distance is None:
+        return
+    print("up", flush=True)
+    ways = {near: _Way(near, far), far: _Way(far, near)}
+    with select.epoll() as waiting:
+        for descriptor in (near, far, sys.stdin.fileno()):
+            waiting.register(descriptor, select.EPOLLIN)
+        while True:
+            wait_s = max(0.0, min(way.deliver() for way in ways.values()))
+            for descriptor, _events in waiting.poll(wait_s):
+                if descriptor in ways:
+                    ways[descriptor].take(distance, random)
+                elif (changed := _read_distance(sys.stdin.buffer)) is None:
+                    return
+                else:
+                    distance = changed
+
+
+def _read_distance(stream: IO[bytes]) -> Distance | None:
+    words = stream.readline().split()
+    return Distance(*map(float, words)) if words else None
+
+
+def _open_device(name: str) -> int:
+    """Create a network device. What others send to it can be read, and what is written comes from it."""
+    descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
+    fcntl.ioctl(descriptor, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _IFF_TAP_WITHOUT_HEADER))
+    return descriptor
+
+
+if __name__ == "__main__":
+    main()

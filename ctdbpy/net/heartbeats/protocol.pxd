@@ -1,0 +1,199 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+# Heartbeats, as the guard's loop uses them: without Python and without allocating memory.
+
+from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
+from libcpp cimport bool as cbool
+
+from ctdbpy.net.heartbeats.rejections cimport Refusals
+from ctdbpy.net.heartbeats.signing cimport Keyring, KeyEntry
+
+cdef enum:
+    PEERS = 256
+    RING = 64
+    # With its signature. A heartbeat for a node without keys ends before that.
+    HEARTBEAT_BYTES = 80
+    # The longest one that is read. Later releases may append fields.
+    HEARTBEAT_BYTES_MAX = 512
+    NOTICE_BYTES = 64
+    NOTICES = 1024
+
+cdef struct Peer:
+    # -- what this node's daemon says about it
+    cbool used
+    cbool linked
+    # This node has declared it silent, and confirms nothing to it until it has a new link.
+    cbool counted_out
+    # It is at another site, and a slow round trip takes this long. Its confirmations count for no majority.
+    int64_t extra_us
+    # Confirmations of its heartbeats give it no lease.
+    cbool is_unleased
+    # -- what its heartbeats say
+    # It has a guard: a heartbeat from it was heard, and no good-bye since.
+    cbool guarded
+    cbool heard_on_link
+    # Its last heartbeat says that it hears this node. So it needs our heartbeats for its lease; the
+    # link alone does not count.
+    cbool hears_us
+    cbool told_unheard
+    # It gets a heartbeat as soon as possible; is_owed_by_link: by its link, too.
+    cbool is_owed
+    cbool is_owed_by_link
+    # It has been asked for a confirmation since its last one.
+    cbool is_asked
+    # What the daemon was last told about its datagrams: PORT_OPEN, PORT_BLOCKED, or 0 for nothing yet.
+    uint8_t port
+    uint8_t sight
+    uint8_t flags
+    uint32_t sequence
+    uint32_t progress
+    uint64_t boot
+    uint64_t boot_before
+    # Boot id and sequence number of the last heartbeat from it, accepted or not.
+    uint64_t met
+    uint32_t met_sequence
+    # Its heartbeats name a key, so it can read signed ones.
+    cbool has_key
+    # Its last accepted heartbeat was signed, and what the daemon was last told about that: TOLD_SIGNED,
+    # TOLD_UNSIGNED, or 0 for nothing yet.
+    cbool is_signed
+    uint8_t told_signed
+    uint32_t datagram_sequence
+    # Time of its last datagram, and when the daemon was last told about `port`.
+    int64_t datagram_us
+    int64_t port_us
+    # Time of the first heartbeat by its link after that datagram; before `datagram_us` if there is none.
+    int64_t carried_us
+    int64_t heard_us
+    int64_t progress_us
+    int64_t linked_us
+    # -- what it has confirmed
+    int64_t confirmed_us
+    int64_t asked_us
+    int64_t lease_us
+    # It is at another site, and its confirmations have come on time lately. If not: from when that can be so.
+    cbool is_steady
+    int64_t steady_from_us
+    # -- what was sent to it
+    # It is at another site, and may use a lease from this node until an interval before this time.
+    int64_t promised_us
+    uint32_t sent
+    int64_t sent_us[RING]
+
+cdef struct Notice:
+    uint8_t kind
+    uint8_t sight
+    uint8_t reason
+    uint8_t count
+    uint32_t pnn
+    int64_t first
+    int64_t second
+    uint32_t more[10]
+
+cdef class Heartbeats:
+    cdef uint32_t pnn
+    cdef readonly uint64_t boot
+    cdef int64_t interval_us
+    cdef int64_t patience_us
+    # If the last confirmation is this old, the next one seems to be lost.
+    cdef int64_t ask_us
+    # After the limits were made smaller, the longer patience promised before is kept until old_until_us.
+    cdef int64_t old_patience_us
+    cdef int64_t old_until_us
+    cdef int64_t stall_us
+    cdef int64_t unguarded_us
+    cdef uint32_t limit
+    cdef uint32_t needed
+    cdef uint32_t leader
+    cdef uint32_t generation
+    cdef cbool still
+    cdef cbool keeps
+    cdef cbool stalled
+    cdef cbool is_gone
+    cdef cbool watches_daemon
+    # What the daemon was last told about the lease: 1 held, 0 lost, -1 nothing.
+    cdef int held
+    cdef cbool send_now
+    cdef int goodbyes
+    cdef uint32_t progress_count
+    cdef int64_t progress_us
+    cdef int64_t now_us
+    cdef int64_t ticked_us
+    cdef int64_t resumed_us
+    cdef int64_t send_us
+    cdef int64_t due_us
+    cdef int64_t serve_us
+    cdef int64_t hold_us
+    # Only signed heartbeats count.
+    cdef cbool only_signed
+    cdef Keyring keyring
+    cdef Refusals refusals
+    # The last sender that was no node: 4, 6 or 0 for none, and its address.
+    cdef uint8_t stranger_version
+    cdef char stranger[16]
+    # This node may have public addresses and records that it has not given up.
+    cdef cbool owes
+    cdef uint32_t highest
+    cdef Peer peers[PEERS]
+    cdef int64_t leases[PEERS]
+    # -- output that waits to be taken
+    cdef uint32_t out_count
+    cdef uint32_t out_pnn[PEERS]
+    cdef uint32_t out_bytes[PEERS]
+    cdef char out[PEERS * HEARTBEAT_BYTES]
+    cdef uint32_t carried_count
+    cdef uint32_t carried_pnn[PEERS]
+    cdef uint32_t carried_bytes[PEERS]
+    cdef char carried[PEERS * HEARTBEAT_BYTES]
+    cdef uint32_t notice_count
+    cdef Notice notices[NOTICES]
+    cdef readonly uint64_t ignored
+    cdef readonly uint64_t outdated
+    # Heartbeats ignored because they did not prove that their sender hears this node, or
+    # their sequence jumped.
+    cdef readonly uint64_t unproven
+    # Heartbeats refused because of their signature.
+    cdef readonly uint64_t untrusted
+    cdef readonly uint64_t notices_lost
+
+    cdef void c_set_peer(self, uint32_t pnn, cbool used) noexcept nogil
+    cdef void c_set_limits(self, int64_t interval_us, uint32_t limit, int64_t stall_us,
+                           int64_t unguarded_us) noexcept nogil
+    cdef void c_set_far(self, const uint32_t *rows, uint32_t count) noexcept nogil
+    cdef int64_t far_interval_us(self, const Peer *peer) noexcept nogil
+    cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil
+    cdef void judge_line(self, Peer *peer) noexcept nogil
+    cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil
+    cdef int64_t extra_beat_us(self, const Peer *peer) noexcept nogil
+    cdef void c_guarded(self, uint32_t pnn) noexcept nogil
+    cdef void c_tell(self, uint32_t needed, uint32_t leader, const uint32_t *linked, uint32_t count, cbool still,
+                     uint32_t generation, cbool keeps) noexcept nogil
+    cdef cbool c_set_keys(self, const KeyEntry *keys, uint32_t count, cbool only_signed) noexcept nogil
+    cdef void c_refuse(self, uint32_t source, uint8_t reason) noexcept nogil
+    cdef void refuse_old(self, uint32_t pnn, cbool by_link) noexcept nogil
+    cdef void c_progress(self, int64_t now_us, uint32_t count) noexcept nogil
+    cdef void c_daemon_gone(self) noexcept nogil
+    cdef cbool c_may_feed(self, int64_t now_us) noexcept nogil
+    cdef void c_tick(self, int64_t now_us) noexcept nogil
+    cdef void c_receive(self, int64_t now_us, uint32_t pnn, const char *data, size_t n,
+                        cbool by_link) noexcept nogil
+
+    cdef int64_t awake(self, int64_t now_us) noexcept nogil
+    cdef int64_t patience(self, int64_t now_us) noexcept nogil
+    cdef cbool is_unguarded(self, const Peer *peer, int64_t now_us) noexcept nogil
+    cdef void look_at(self, uint32_t pnn, int64_t now_us) noexcept nogil
+    cdef void look_at_port(self, uint32_t pnn, int64_t now_us) noexcept nogil
+    cdef cbool is_unconfirmed(self, const Peer *peer, int64_t now_us) noexcept nogil
+    cdef void owe(self, Peer *peer, cbool by_link) noexcept nogil
+    cdef void see(self, uint32_t pnn, uint8_t sight, uint8_t reason, int64_t now_us) noexcept nogil
+    cdef void take_echo(self, Peer *peer, const char *data) noexcept nogil
+    cdef cbool has_peers(self) noexcept nogil
+    cdef void settle(self, int64_t now_us) noexcept nogil
+    cdef int64_t lease(self, const Peer *peer, int64_t now_us) noexcept nogil
+    cdef void tell_signed(self, uint32_t pnn) noexcept nogil
+    cdef void tell_refused(self, int64_t now_us) noexcept nogil
+    cdef void note_lost(self, int64_t now_us) noexcept nogil
+    cdef Notice *note(self, uint8_t kind) noexcept nogil
+    cdef void send_all(self, int64_t now_us) noexcept nogil
+    cdef void send_owed(self, int64_t now_us) noexcept nogil
+    cdef void send(self, uint32_t pnn, int64_t now_us) noexcept nogil
+    cdef void set_due(self, int64_t now_us) noexcept nogil

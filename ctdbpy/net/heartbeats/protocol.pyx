@@ -1,0 +1,985 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+# distutils: language = c++
+# cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
+"""Heartbeats: how long this node may serve, and which other nodes are alive.
+
+A node may serve only while other nodes confirm that they hear it. Each confirmation renews its lease:
+
+    the lease ends      =  when this node sent the heartbeat that a peer confirms  +  interval * (limit - 1)
+    a node is silent    =  when its last heartbeat was heard                       +  interval * limit
+
+The lease is counted by the clock of the node that has it, silence by the clock of the node that gives it. A
+heartbeat is heard after it is sent. So a node that is declared silent has lost its lease at least one
+interval before. docs/decisions/005-leases.md gives the reasons for all rules.
+
+Time and datagrams go in; datagrams, notices and `serve_until_us` come out. The guard uses the methods without
+Python, the simulator those with it. `now_us` never goes back. For `receive`, read the clock after taking the
+datagram from the socket. For `tick`, read it before sending the results.
+"""
+
+from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
+from libc.string cimport memcpy, memset
+from libcpp cimport bool as cbool
+
+from ctdbpy.net.heartbeats.notices import decode
+from ctdbpy.net.heartbeats.rejections cimport REFUSED_OLD, REFUSED_STRANGE, STRANGERS, Refusal, Refusals
+from ctdbpy.net.heartbeats.signing cimport KEYS, SECRET_BYTES, SIGNED, SIGNED_BYTES, KeyEntry, Keyring
+
+cdef extern from "<algorithm>" namespace "std" nogil:
+    void nth_element(int64_t *first, int64_t *nth, int64_t *last)
+
+cdef enum:
+    NOBODY = 0xFFFFFFFF
+    MAGIC = 0x42485443      # "CTHB" in memory
+    # The oldest version that can read this heartbeat. New fields go behind byte 64.
+    VERSION = 1
+    LINKED = 1
+    STILL = 2
+    STALLED = 4
+    GONE = 8
+    # The sender has had no datagram from the target lately. The target must send heartbeats by the link, too.
+    DEAF = 16
+    # The sender's lease from the target is about to end. The target must confirm at once.
+    URGENT = 32
+    # Fields of a notice, as ctdbpy.net.heartbeats.notices decodes them: kind, state of the node, reason.
+    SEEN = 1
+    LEASE_LOST = 2
+    LEASE_HELD = 3
+    PAUSED = 4
+    BLOCKED = 5
+    SIGNATURES = 6
+    REFUSED = 7
+    SIGHT_UNKNOWN = 0
+    SIGHT_LIVE = 1
+    SIGHT_STILL = 2
+    SIGHT_STALLED = 3
+    SIGHT_GONE = 4
+    SIGHT_SILENT = 5
+    WHY_HEARD = 0
+    WHY_UNHEARD = 1
+    WHY_NEW_LINK = 2
+    WHY_ONE_WAY = 3
+    WHY_TOO_FEW = 0
+    WHY_LEADER = 1
+    WHY_STALLED = 2
+    WHY_GONE = 3
+    NAMED = 5
+    GOODBYES = 3
+    GOODBYE_US = 20000
+    PAUSE_INTERVALS = 3
+    # Shortest time between two answers to a node, however many heartbeats it, or a forger, sends.
+    ANSWER_US = 5000
+    # A sequence number may rise by JUMP, and by one more for each SENDS_US_MIN since the last heartbeat.
+    # Higher ones must be forged.
+    JUMP = 64
+    SENDS_US_MIN = 2000
+    PORT_OPEN = 1
+    PORT_BLOCKED = 2
+    TOLD_SIGNED = 1
+    TOLD_UNSIGNED = 2
+    # UDP is reported as blocked after this time without a datagram.
+    BLOCKED_US = 2000000
+    # If a node has answered nothing for UNANSWERED_US, only one in UNANSWERED_EACH heartbeats is
+    # also sent by its link.
+    UNANSWERED_US = 5000000
+    UNANSWERED_EACH = 10
+    # The longest lease that is accepted from another node.
+    PROMISE_MS_MAX = 600000
+    # A node at another site gets this many heartbeats in an interval. Its lease is then renewed sooner, and
+    # outlasts many lost datagrams.
+    FAR_BEATS = 5
+    # A line to another site counts as steady this long after its first confirmation, and after a late one.
+    NEW_LINE_US = 10000000
+    UNSTEADY_US = 600000000
+
+cdef int64_t NEVER_US = 0x7FFFFFFFFFFFFFFF
+cdef int64_t AGE_NEVER = 0xFFFFFFFF
+cdef int64_t AGE_MS_MAX = 0xFFFFFFFE
+# A lease that ended long ago. 0 would mean that none is needed.
+cdef int64_t EXPIRED_US = 1
+
+
+cdef packed struct Datagram:
+    uint32_t magic
+    uint8_t version
+    uint8_t flags
+    uint16_t sender
+    uint16_t target
+    uint16_t reserved
+    # Length of the lease that a confirmation by the sender gives.
+    uint32_t lease_ms
+    uint64_t boot
+    uint32_t sequence
+    # The sequence number of the target that is confirmed; 0 for none.
+    uint32_t echo
+    # The target's boot id, if the sender hears the target; else 0.
+    uint64_t echo_boot
+    uint32_t generation
+    uint32_t progress
+    # The boot id in the last heartbeat from the target, accepted or not. It proves to the target that the
+    # sender hears it. Release 0.1 sends 0.
+    uint64_t answer
+    # The key that the sender uses for signatures, 0 for none.
+    uint32_t key
+    # The sequence number of the heartbeat in which `answer` came.
+    uint32_t answered
+
+
+cdef struct SignedDatagram:
+    Datagram datagram
+    # Behind the datagram, because release 0.1 reads nothing longer. Only a node with a key gets this part.
+    char signature[16]
+
+
+cdef class Heartbeats:
+    """The heartbeats between one node and the others, and the lease that follows from them."""
+
+    def __cinit__(self):
+        memset(self.peers, 0, sizeof(self.peers))
+        self.held = -1
+        self.leader = NOBODY
+        self.highest = 0
+        self.keyring = Keyring()
+        self.refusals = Refusals()
+
+    def __init__(self, uint32_t pnn, uint64_t boot_id):
+        """boot_id: a number that no earlier guard of this node has used, and not 0."""
+        if pnn >= PEERS or boot_id == 0:
+            raise ValueError(f"no heartbeats for node {pnn} with boot id {boot_id}")
+        self.pnn = pnn
+        self.boot = boot_id
+        self.c_set_limits(100000, 5, 2000000, 60000000)
+
+    def set_peers(self, tuple pnns):
+        """Exchange heartbeats with these nodes and no others.
+
+        This node itself may be among them and is skipped.
+        """
+        cdef uint32_t pnn
+        wanted = set(pnns)
+        if any(not 0 <= each < PEERS for each in wanted):
+            raise ValueError(f"cannot watch nodes {sorted(wanted)}: their numbers end at {PEERS - 1}")
+        for pnn in range(PEERS):
+            self.c_set_peer(pnn, pnn in wanted)
+
+    def set_guarded(self, tuple pnns):
+        """Name nodes that an earlier guard of this daemon heard: their links alone are no confirmation."""
+        for pnn in pnns:
+            self.c_guarded(pnn)
+
+    def set_far(self, tuple rows):
+        """Name all nodes of other sites: (pnn, milliseconds of a slow round trip, whether it gets leases)."""
+        cdef uint32_t numbers[3 * PEERS]
+        cdef uint32_t count = 0
+        for row in rows[:PEERS]:
+            numbers[3 * count], numbers[3 * count + 1], numbers[3 * count + 2] = row
+            count += 1
+        self.c_set_far(numbers, count)
+
+    def set_limits(self, int64_t interval_us, uint32_t limit, int64_t stall_us, int64_t unguarded_us=60000000):
+        """Set the interval of heartbeats, and the limits for silence and for a stalled daemon.
+
+        unguarded_us: a linked node that was not heard for this time has no guard any more. This must be more
+        than twice the time in which a broken link is noticed without heartbeats.
+        """
+        if interval_us < 1000 or limit < 2 or stall_us <= 0:
+            raise ValueError(f"heartbeats each {interval_us} us, silence after {limit}: too few to live by")
+        self.c_set_limits(interval_us, limit, stall_us, unguarded_us)
+
+    def set_keys(self, tuple keys, bint only_signed=False):
+        """Use these keys from now on: pairs of a number and 32 secret bytes. The first signs, all are accepted.
+
+        only_signed: ignore unsigned heartbeats. Otherwise, nodes without a key are heard, too.
+        """
+        cdef KeyEntry entries[KEYS]
+        cdef bytes secret
+        if len(keys) > KEYS or any(len(secret) != SECRET_BYTES for _id, secret in keys):
+            raise ValueError(f"cannot sign with {len(keys)} keys: {KEYS} of {SECRET_BYTES} bytes is the most")
+        for i, (number, secret) in enumerate(keys):
+            entries[i].id = number
+            memcpy(entries[i].secret, <const char *>secret, SECRET_BYTES)
+        if not self.c_set_keys(entries, len(keys), only_signed):
+            raise ValueError("cannot sign heartbeats: this host's OpenSSL has no BLAKE2s")
+
+    def tell(self, uint32_t needed, uint32_t leader, tuple linked, bint still, uint32_t generation,
+             bint keeps=False):
+        """Take in the facts of `effects.TellGuard`. `tick` is due at once."""
+        cdef uint32_t nodes[PEERS]
+        cdef uint32_t count = 0
+        for pnn in linked:
+            if 0 <= pnn < PEERS and count < PEERS:
+                nodes[count] = pnn
+                count += 1
+        self.c_tell(needed, leader, nodes, count, still, generation, keeps)
+
+    def progress(self, int64_t now_us, uint32_t count):
+        """Report the number of turns of the daemon's loop. What counts is whether it has changed."""
+        self.c_progress(now_us, count)
+
+    def daemon_gone(self):
+        """Tell the other nodes that the daemon has ended. Three more ticks are due for this."""
+        self.c_daemon_gone()
+
+    def tick(self, int64_t now_us):
+        """Do everything that is due.
+
+        Send heartbeats, and notice silent nodes, a stalled daemon, a paused host and the end of the lease.
+        """
+        self.c_tick(now_us)
+
+    def receive(self, int64_t now_us, uint32_t pnn, bytes data, bint by_link=False):
+        """Take in a heartbeat from node pnn: a datagram from its address, or one by its link (by_link)."""
+        self.c_receive(now_us, pnn, data, len(data), by_link)
+
+    def take_datagrams(self):
+        """Remove and return the datagrams to send now: (pnn, datagram)."""
+        cdef uint32_t i
+        taken = []
+        for i in range(self.out_count):
+            taken.append((self.out_pnn[i], (&self.out[i * HEARTBEAT_BYTES])[:self.out_bytes[i]]))
+        self.out_count = 0
+        return taken
+
+    def take_carried(self):
+        """Remove and return the heartbeats to send by node links: (pnn, heartbeat).
+
+        They are for nodes that may not get datagrams.
+        """
+        cdef uint32_t i
+        taken = []
+        for i in range(self.carried_count):
+            taken.append((self.carried_pnn[i], (&self.carried[i * HEARTBEAT_BYTES])[:self.carried_bytes[i]]))
+        self.carried_count = 0
+        return taken
+
+    def take_notices(self):
+        """Remove and return the notices, packed as the guard sends them to the daemon."""
+        cdef uint32_t i
+        taken = []
+        for i in range(self.notice_count):
+            taken.append((<char *>&self.notices[i])[:NOTICE_BYTES])
+        self.notice_count = 0
+        return taken
+
+    def take_events(self):
+        """Remove and return the notices, decoded by `ctdbpy.net.heartbeats.notices`."""
+        return [decode(notice) for notice in self.take_notices()]
+
+    @property
+    def can_sign(self):
+        """False if this host's OpenSSL has no BLAKE2s, because it allows only FIPS algorithms."""
+        return self.keyring.can_sign()
+
+    @property
+    def deadline_us(self):
+        """Time at which `tick` is due next; 0 for at once."""
+        return self.due_us
+
+    @property
+    def serve_until_us(self):
+        """Time until which this node may serve; 0 for no limit."""
+        return self.serve_us
+
+    @property
+    def hold_until_us(self):
+        """Time until which this node may keep its public addresses; 0 for no limit."""
+        return self.hold_us
+
+    def may_feed(self, int64_t now_us):
+        """True if the watchdog may be fed: this node may serve, or it has given up everything."""
+        return self.c_may_feed(now_us)
+
+    def lease_until_us(self, uint32_t pnn):
+        """Time at which this node's lease from a peer ends; 0 if it has none."""
+        if pnn >= PEERS:
+            return 0
+        return self.lease(&self.peers[pnn], self.now_us)
+
+    # -- facts from the daemon -----------------------------------------------------------
+
+    cdef void c_set_peer(self, uint32_t pnn, cbool used) noexcept nogil:
+        cdef Peer *peer = &self.peers[pnn]
+        if pnn == self.pnn or peer.used == used:
+            return
+        memset(peer, 0, sizeof(Peer))
+        peer.used = used
+        if used and pnn >= self.highest:
+            self.highest = pnn + 1
+        self.due_us = 0
+
+    cdef void c_set_far(self, const uint32_t *rows, uint32_t count) noexcept nogil:
+        cdef uint32_t i
+        for i in range(self.highest):
+            self.peers[i].extra_us = 0
+            self.peers[i].is_unleased = False
+        for i in range(count):
+            if rows[3 * i] < PEERS:
+                self.peers[rows[3 * i]].extra_us = <int64_t>rows[3 * i + 1] * 1000
+                self.peers[rows[3 * i]].is_unleased = not rows[3 * i + 2]
+        self.due_us = 0
+
+    cdef void c_guarded(self, uint32_t pnn) noexcept nogil:
+        if pnn < PEERS and self.peers[pnn].used:
+            self.peers[pnn].guarded = True
+            # The time is unknown. `look_at` sets it on the next tick.
+            self.peers[pnn].heard_us = 0
+            # The node has served before this guard began.
+            self.owes = True
+
+    cdef cbool c_may_feed(self, int64_t now_us) noexcept nogil:
+        if self.still or self.serve_us == 0 or now_us < self.hold_us:
+            self.owes = not self.still
+            return True
+        return not self.owes
+
+    cdef cbool c_set_keys(self, const KeyEntry *keys, uint32_t count, cbool only_signed) noexcept nogil:
+        """False if OpenSSL cannot use them. Then none is used."""
+        self.only_signed = only_signed
+        return self.keyring.c_set(keys, count)
+
+    cdef void c_set_limits(self, int64_t interval_us, uint32_t limit, int64_t stall_us,
+                           int64_t unguarded_us) noexcept nogil:
+        cdef int64_t patience_us = interval_us * limit
+        cdef int64_t kept_us = self.patience(self.now_us)
+        if patience_us < kept_us:
+            # Other nodes may have leases of the length promised until now.
+            self.old_patience_us = kept_us
+            self.old_until_us = self.now_us + kept_us
+        self.interval_us = interval_us
+        self.limit = limit
+        self.patience_us = patience_us
+        # Normally, the last confirmation is up to two intervals old.
+        self.ask_us = max(patience_us // 2, interval_us * 9 // 4)
+        self.stall_us = stall_us
+        self.unguarded_us = unguarded_us
+        self.due_us = 0
+
+    cdef void c_tell(self, uint32_t needed, uint32_t leader, const uint32_t *linked, uint32_t count, cbool still,
+                     uint32_t generation, cbool keeps) noexcept nogil:
+        cdef cbool is_linked[PEERS]
+        cdef uint32_t i
+        cdef Peer *peer
+        memset(is_linked, 0, sizeof(is_linked))
+        for i in range(count):
+            if linked[i] < PEERS:
+                is_linked[linked[i]] = True
+        for i in range(self.highest):
+            peer = &self.peers[i]
+            if not peer.used or peer.linked == is_linked[i]:
+                continue
+            peer.linked = is_linked[i]
+            peer.heard_on_link = False
+            peer.counted_out = False
+            peer.told_unheard = False
+            peer.linked_us = 0
+            peer.lease_us = 0
+            peer.is_asked = False
+            self.send_now = True
+            if peer.linked and (peer.sight == SIGHT_SILENT or peer.sight == SIGHT_GONE):
+                self.see(i, SIGHT_UNKNOWN, WHY_NEW_LINK, self.now_us)
+        if still != self.still:
+            self.send_now = True
+        self.still = still
+        self.keeps = keeps
+        self.needed = needed
+        self.leader = leader
+        self.generation = generation
+        self.settle(self.now_us)
+        self.due_us = 0
+
+    cdef void c_progress(self, int64_t now_us, uint32_t count) noexcept nogil:
+        if self.watches_daemon and count == self.progress_count:
+            return
+        self.watches_daemon = True
+        self.progress_count = count
+        self.progress_us = now_us
+        if self.stalled:
+            self.stalled = False
+            self.send_now = True
+            self.due_us = 0
+
+    cdef void c_daemon_gone(self) noexcept nogil:
+        if not self.is_gone:
+            self.is_gone = True
+            self.goodbyes = GOODBYES
+            self.send_us = 0
+            self.due_us = 0
+
+    # -- time passes -----------------------------------------------------------------------
+
+    cdef void c_tick(self, int64_t now_us) noexcept nogil:
+        cdef uint32_t i
+        now_us = self.awake(now_us)
+        self.ticked_us = now_us
+        if self.watches_daemon and not self.stalled and now_us - self.progress_us >= self.stall_us:
+            self.stalled = True
+            self.send_now = True
+        for i in range(self.highest):
+            if self.peers[i].used:
+                self.look_at(i, now_us)
+        # End the lease before other nodes are told of a stall: they go on without this node then.
+        self.settle(now_us)
+        if self.is_gone:
+            if self.goodbyes > 0 and now_us >= self.send_us:
+                self.goodbyes -= 1
+                self.send_us = now_us + GOODBYE_US
+                self.send_all(now_us)
+        elif self.send_now or now_us >= self.send_us:
+            if now_us >= self.send_us:
+                self.send_us += self.interval_us
+                if self.send_us <= now_us:
+                    self.send_us = now_us + self.interval_us
+            self.send_all(now_us)
+        else:
+            self.send_owed(now_us)
+        self.tell_refused(now_us)
+        self.set_due(now_us)
+
+    cdef int64_t awake(self, int64_t now_us) noexcept nogil:
+        """Set the time. If this host was paused, note that before anything else."""
+        cdef Notice *notice
+        self.now_us = max(self.now_us, now_us)
+        if self.ticked_us != 0 and self.now_us - self.ticked_us > PAUSE_INTERVALS * self.interval_us:
+            notice = self.note(PAUSED)
+            if notice != NULL:
+                notice.first = self.now_us - self.ticked_us
+            # The other nodes may have sent heartbeats during the pause. Each gets two
+            # intervals to be heard again.
+            self.resumed_us = self.now_us
+            self.progress_us = self.now_us
+            self.ticked_us = self.now_us
+        return self.now_us
+
+    cdef int64_t patience(self, int64_t now_us) noexcept nogil:
+        """Time after its last heartbeat at which a node counts as silent; never less than it was promised."""
+        if now_us < self.old_until_us and self.old_patience_us > self.patience_us:
+            return self.old_patience_us
+        return self.patience_us
+
+    cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil:
+        """When a node counts as silent, unless it is heard again."""
+        return max(peer.heard_us + self.patience(now_us) + self.allowance_us(peer), peer.promised_us,
+                   self.resumed_us + 2 * self.interval_us)
+
+    cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil:
+        """How much longer than others a node at another site may be silent. Its leases are as much longer.
+
+        That is a round trip. But heartbeats cross the line more often, so such a lease outlasts a longer gap
+        than one within a site. A steady line does not need that, and its cut is noticed sooner without it.
+        With a limit below 5, less is taken off: the lease still has to outlast lost packets.
+        """
+        cdef int64_t intervals = min(max(<int64_t>self.limit - 3, 0), 2) if peer.is_steady else 0
+        return max(peer.extra_us - intervals * max(self.interval_us - self.far_interval_us(peer), 0), 0)
+
+    cdef void look_at(self, uint32_t pnn, int64_t now_us) noexcept nogil:
+        """Check whether a node has become silent, or was never heard although it is linked."""
+        cdef Peer *peer = &self.peers[pnn]
+        cdef int64_t patience_us = self.patience(now_us) + peer.extra_us
+        if peer.guarded and peer.heard_us == 0:
+            peer.heard_us = now_us
+        if peer.linked and peer.linked_us == 0:
+            peer.linked_us = now_us
+        if peer.linked and not peer.is_asked and self.is_unconfirmed(peer, now_us):
+            # Ask early enough for an answer before the lease ends.
+            peer.is_asked = True
+            peer.is_owed = True
+        if now_us >= self.extra_beat_us(peer):
+            peer.is_owed = True
+        self.look_at_port(pnn, now_us)
+        if SIGHT_LIVE <= peer.sight <= SIGHT_STALLED:
+            if now_us < self.silent_us(peer, now_us):
+                return
+            if peer.hears_us and (peer.heard_on_link or not peer.linked):
+                peer.counted_out = peer.linked
+                self.see(pnn, SIGHT_SILENT, WHY_UNHEARD, now_us)
+            else:
+                # The other node may count the link alone as a confirmation. Only the end of
+                # the link can stop that.
+                peer.told_unheard = True
+                self.see(pnn, SIGHT_UNKNOWN, WHY_ONE_WAY, now_us)
+        elif (peer.sight == SIGHT_UNKNOWN and peer.linked and not peer.told_unheard
+              and now_us >= max(peer.linked_us + 2 * patience_us, self.resumed_us + 2 * self.interval_us)):
+            peer.told_unheard = True
+            self.see(pnn, SIGHT_UNKNOWN, WHY_UNHEARD, now_us)
+
+    cdef void look_at_port(self, uint32_t pnn, int64_t now_us) noexcept nogil:
+        """Tell the daemon when a node's heartbeats begin to come only by its link, and when that ends."""
+        cdef Peer *peer = &self.peers[pnn]
+        cdef Notice *notice
+        # With a cut cable or a paused peer no datagrams arrive either. But then the link delivers nothing, or
+        # delivers its backlog all at once.
+        cdef cbool is_carried = (peer.carried_us > peer.datagram_us
+                                 and peer.heard_us - peer.carried_us >= BLOCKED_US // 2)
+        cdef cbool is_blocked = (peer.linked and peer.heard_on_link and SIGHT_LIVE <= peer.sight <= SIGHT_STALLED
+                                 and is_carried
+                                 and now_us - max(peer.datagram_us, peer.linked_us, self.resumed_us) >= BLOCKED_US)
+        cdef uint8_t port = PORT_BLOCKED if is_blocked else PORT_OPEN
+        # A broken link does not prove that datagrams arrive again; only a datagram does.
+        if port == peer.port or not (is_blocked or peer.datagram_us > peer.port_us):
+            return
+        notice = self.note(BLOCKED)
+        if notice != NULL:
+            peer.port = port
+            peer.port_us = now_us
+            notice.pnn = pnn
+            notice.first = is_blocked
+
+    cdef int64_t extra_beat_us(self, const Peer *peer) noexcept nogil:
+        """When a node at another site gets a heartbeat between the usual ones."""
+        if peer.extra_us == 0 or not peer.linked or peer.is_owed:
+            return NEVER_US
+        # A little late, so that none goes out just before a usual one.
+        return peer.sent_us[peer.sent % RING] + self.far_interval_us(peer) + 1000
+
+    cdef int64_t far_interval_us(self, const Peer *peer) noexcept nogil:
+        """Time between heartbeats to another site. Each has to be confirmed before the ring forgets it."""
+        return max(self.interval_us // FAR_BEATS, 4 * peer.extra_us // RING)
+
+    cdef cbool is_unconfirmed(self, const Peer *peer, int64_t now_us) noexcept nogil:
+        """True if a node's last confirmation is so old that the next one seems to be lost."""
+        return now_us - max(peer.confirmed_us, peer.linked_us) >= self.ask_us + peer.extra_us
+
+    cdef void set_due(self, int64_t now_us) noexcept nogil:
+        """Compute the time at which `c_tick` has something to do next."""
+        cdef uint32_t i
+        cdef Peer *peer
+        cdef int64_t due_us
+        if self.is_gone:
+            self.due_us = self.send_us if self.goodbyes > 0 else NEVER_US
+            return
+        due_us = self.send_us
+        if self.watches_daemon and not self.stalled:
+            due_us = min(due_us, self.progress_us + self.stall_us)
+        if self.held == 1:
+            due_us = min(due_us, self.serve_us)
+        for i in range(self.highest):
+            peer = &self.peers[i]
+            if not peer.used:
+                continue
+            if peer.is_owed:
+                due_us = min(due_us, peer.sent_us[peer.sent % RING] + ANSWER_US)
+            if peer.linked and not peer.is_asked:
+                due_us = min(due_us, max(peer.confirmed_us, peer.linked_us) + self.ask_us + peer.extra_us)
+            due_us = min(due_us, self.extra_beat_us(peer))
+            if SIGHT_LIVE <= peer.sight <= SIGHT_STALLED:
+                due_us = min(due_us, self.silent_us(peer, now_us))
+        self.due_us = due_us
+
+    # -- datagrams -------------------------------------------------------------------------
+
+    cdef void send_all(self, int64_t now_us) noexcept nogil:
+        """Send a heartbeat to each node. Replaces heartbeats that were not taken yet."""
+        cdef uint32_t i
+        self.send_now = False
+        self.out_count = 0
+        self.carried_count = 0
+        for i in range(self.highest):
+            if self.peers[i].used:
+                self.send(i, now_us)
+
+    cdef void send_owed(self, int64_t now_us) noexcept nogil:
+        """Send a heartbeat to each node that waits for one."""
+        cdef uint32_t i
+        cdef Peer *peer
+        self.out_count = 0
+        self.carried_count = 0
+        for i in range(self.highest):
+            peer = &self.peers[i]
+            if peer.used and peer.is_owed and now_us >= peer.sent_us[peer.sent % RING] + ANSWER_US:
+                self.send(i, now_us)
+
+    cdef void send(self, uint32_t pnn, int64_t now_us) noexcept nogil:
+        cdef Peer *peer = &self.peers[pnn]
+        cdef SignedDatagram whole
+        cdef Datagram *datagram = &whole.datagram
+        cdef uint32_t size = SIGNED_BYTES
+        # Claim to hear the node for only half of unguarded_us. After the whole time, this node counts the
+        # link alone as a confirmation again (`is_unguarded`), and by then the other node must not expect
+        # it to need heartbeats.
+        cdef cbool hears = peer.guarded and peer.boot != 0 and now_us - peer.heard_us < self.unguarded_us // 2
+        cdef cbool is_unconfirmed = peer.linked and self.is_unconfirmed(peer, now_us)
+        peer.sent += 1
+        peer.sent_us[peer.sent % RING] = now_us
+        memset(&whole, 0, sizeof(whole))
+        datagram.magic = MAGIC
+        datagram.version = VERSION
+        datagram.sender = <uint16_t>self.pnn
+        datagram.target = <uint16_t>pnn
+        if not peer.is_unleased:
+            datagram.lease_ms = <uint32_t>((self.interval_us * (self.limit - 1) + self.allowance_us(peer)) // 1000)
+            if peer.extra_us != 0:
+                # The allowance may shrink while this lease lasts.
+                peer.promised_us = max(peer.promised_us, peer.heard_us + self.patience_us + self.allowance_us(peer))
+        datagram.boot = self.boot
+        datagram.sequence = peer.sent
+        datagram.generation = self.generation
+        datagram.progress = self.progress_count
+        datagram.answer = peer.met
+        datagram.answered = peer.met_sequence
+        datagram.key = self.keyring.own()
+        if hears:
+            datagram.echo_boot = peer.boot
+        if peer.linked and not peer.counted_out:
+            datagram.flags |= LINKED
+            if hears and peer.heard_on_link:
+                datagram.echo = peer.sequence
+        if self.still:
+            datagram.flags |= STILL
+        if self.stalled:
+            datagram.flags |= STALLED
+        if self.is_gone:
+            datagram.flags |= GONE
+        if now_us - peer.datagram_us >= self.ask_us:
+            datagram.flags |= DEAF
+        # Not in each answer. Otherwise two nodes that may not confirm would answer each other for ever.
+        if is_unconfirmed and now_us - peer.asked_us >= self.interval_us // 2:
+            datagram.flags |= URGENT
+            peer.asked_us = now_us
+        if datagram.key and (peer.has_key or self.only_signed):
+            self.keyring.sign(<const char *>datagram, whole.signature)
+            size = HEARTBEAT_BYTES
+        memcpy(&self.out[self.out_count * HEARTBEAT_BYTES], &whole, size)
+        self.out_bytes[self.out_count] = size
+        self.out_pnn[self.out_count] = pnn
+        self.out_count += 1
+        if peer.linked and not self.stalled and (is_unconfirmed or peer.is_owed_by_link or peer.flags & DEAF) and (
+                peer.boot != 0 or now_us - peer.linked_us < UNANSWERED_US or peer.sent % UNANSWERED_EACH == 0):
+            memcpy(&self.carried[self.carried_count * HEARTBEAT_BYTES], &whole, size)
+            self.carried_bytes[self.carried_count] = size
+            self.carried_pnn[self.carried_count] = pnn
+            self.carried_count += 1
+        peer.is_owed = False
+        peer.is_owed_by_link = False
+
+    cdef void c_receive(self, int64_t now_us, uint32_t pnn, const char *data, size_t n,
+                        cbool by_link) noexcept nogil:
+        cdef const Datagram *datagram = <const Datagram *>data
+        cdef Peer *peer
+        cdef uint8_t sight, trust
+        now_us = self.awake(now_us)
+        if (n < SIGNED_BYTES or pnn >= PEERS or not self.peers[pnn].used or datagram.magic != MAGIC
+                or datagram.version == 0 or datagram.version > VERSION or datagram.sender != pnn
+                or datagram.target != self.pnn or datagram.boot == 0 or datagram.sequence == 0):
+            self.ignored += 1
+            self.c_refuse(pnn, REFUSED_STRANGE)
+            return
+        peer = &self.peers[pnn]
+        if by_link and not peer.linked:
+            # It came by a link that has ended meanwhile.
+            self.ignored += 1
+            return
+        trust = self.keyring.check(datagram.key, data, n)
+        if trust != SIGNED and self.only_signed:
+            self.untrusted += 1
+            self.c_refuse(pnn, trust)
+            return
+        peer.met = datagram.boot
+        peer.met_sequence = datagram.sequence
+        peer.has_key = peer.has_key or datagram.key != 0
+        if datagram.echo_boot != self.boot and datagram.answer != self.boot:
+            # The heartbeat is forged, or its sender has not heard this node yet. Answer, so that a true
+            # sender can prove itself.
+            self.unproven += 1
+            self.refuse_old(pnn, by_link)
+            self.owe(peer, by_link)
+            return
+        peer.has_key = datagram.key != 0
+        if datagram.boot == peer.boot:
+            if not by_link and datagram.sequence > peer.datagram_sequence:
+                peer.datagram_sequence = datagram.sequence
+                peer.datagram_us = now_us
+            if datagram.sequence <= peer.sequence:
+                # Usually this is a late packet. But after such a silence, the higher sequence number
+                # must have been forged. That cannot be if it was signed.
+                if peer.is_signed or peer.flags & GONE or now_us - peer.heard_us <= self.patience(now_us):
+                    self.outdated += 1
+                    self.refuse_old(pnn, by_link)
+                    return
+            elif datagram.sequence - peer.sequence > JUMP + (now_us - peer.heard_us) // SENDS_US_MIN:
+                self.unproven += 1
+                return
+        elif datagram.boot == peer.boot_before and now_us - peer.heard_us <= self.patience(now_us):
+            # Ignore the previous boot id while the current one is heard: these are late packets. If the
+            # current one falls silent, the order was wrong.
+            self.outdated += 1
+            self.refuse_old(pnn, by_link)
+            return
+        elif trust == SIGNED and peer.sent - datagram.answered >= RING:
+            # A recorded heartbeat of an earlier guard can name this node's boot id, and its signature is
+            # genuine. But a new guard answers one of the last heartbeats that were sent to it.
+            self.unproven += 1
+            self.refuse_old(pnn, by_link)
+            self.owe(peer, by_link)
+            return
+        else:
+            peer.boot_before = peer.boot
+            peer.boot = datagram.boot
+            peer.progress_us = now_us
+            peer.datagram_sequence = 0 if by_link else datagram.sequence
+            peer.datagram_us = peer.datagram_us if by_link else now_us
+        if datagram.progress != peer.progress:
+            peer.progress_us = now_us
+        peer.progress = datagram.progress
+        peer.sequence = datagram.sequence
+        peer.flags = datagram.flags
+        peer.heard_us = now_us
+        if by_link and peer.carried_us <= peer.datagram_us:
+            peer.carried_us = now_us
+        peer.is_signed = trust == SIGNED
+        self.tell_signed(pnn)
+        if peer.linked and not peer.heard_on_link:
+            # The first heartbeat on this link. Confirm it at once, because the node may need that to serve.
+            peer.heard_on_link = True
+            self.send_now = True
+            self.due_us = 0
+        if datagram.flags & URGENT:
+            self.owe(peer, by_link)
+        peer.hears_us = datagram.echo_boot == self.boot
+        # After a good-bye, the node's next daemon may have no guard.
+        peer.guarded = not datagram.flags & GONE
+        self.take_echo(peer, data)
+        if datagram.flags & GONE:
+            sight = SIGHT_GONE
+        elif datagram.flags & STALLED:
+            sight = SIGHT_STALLED
+        elif datagram.flags & STILL:
+            sight = SIGHT_STILL
+        else:
+            sight = SIGHT_LIVE
+        if sight != peer.sight:
+            self.see(pnn, sight, WHY_HEARD, now_us)
+        self.settle(now_us)
+        if self.due_us != 0:
+            self.set_due(now_us)
+
+    cdef void c_refuse(self, uint32_t source, uint8_t reason) noexcept nogil:
+        """Count a refused heartbeat. source: a node, or STRANGERS for any other sender."""
+        self.refusals.add(min(source, <uint32_t>STRANGERS), reason)
+
+    cdef void refuse_old(self, uint32_t pnn, cbool by_link) noexcept nogil:
+        """Count a heartbeat that is late, or was recorded and sent again.
+
+        A heartbeat that was also sent as a datagram always comes late by the link.
+        """
+        if not by_link:
+            self.c_refuse(pnn, REFUSED_OLD)
+
+    cdef void owe(self, Peer *peer, cbool by_link) noexcept nogil:
+        """Send a node a heartbeat as soon as `ANSWER_US` allows, by the way on which its own came."""
+        peer.is_owed = True
+        peer.is_owed_by_link = peer.is_owed_by_link or by_link
+        if self.due_us != 0:
+            self.due_us = min(self.due_us, peer.sent_us[peer.sent % RING] + ANSWER_US)
+
+    cdef void take_echo(self, Peer *peer, const char *data) noexcept nogil:
+        """Renew the lease from a node, if it confirms a heartbeat."""
+        cdef const Datagram *datagram = <const Datagram *>data
+        cdef int64_t sent_us, promised_us
+        if not datagram.flags & LINKED:
+            # That node may go on without this one from now on.
+            peer.lease_us = 0
+            return
+        if not peer.linked or not peer.hears_us or datagram.flags & (STALLED | GONE):
+            return
+        if datagram.echo == 0 or datagram.echo > peer.sent or peer.sent - datagram.echo >= RING:
+            return
+        sent_us = peer.sent_us[datagram.echo % RING]
+        if sent_us >= peer.confirmed_us:
+            if peer.extra_us != 0:
+                self.judge_line(peer)
+            peer.confirmed_us = sent_us
+            peer.is_asked = False
+            promised_us = <int64_t>min(datagram.lease_ms, <uint32_t>PROMISE_MS_MAX) * 1000
+            peer.lease_us = max(peer.lease_us, sent_us + promised_us)
+
+    cdef void judge_line(self, Peer *peer) noexcept nogil:
+        """A node at another site confirms a heartbeat: note whether that is more than an interval late.
+
+        A gap in either direction shows here, and so does a pause of either host. A gap that has ended the link
+        does not count: no lease would have outlasted it.
+        """
+        cdef int64_t due_us = peer.confirmed_us + peer.extra_us + 2 * self.far_interval_us(peer)
+        if peer.steady_from_us == 0:
+            peer.steady_from_us = self.now_us + NEW_LINE_US
+        elif 0 < peer.linked_us <= peer.confirmed_us and self.now_us > due_us + self.interval_us:
+            peer.steady_from_us = self.now_us + UNSTEADY_US
+        peer.is_steady = self.now_us >= peer.steady_from_us
+
+    # -- the lease --------------------------------------------------------------------------
+
+    cdef cbool is_unguarded(self, const Peer *peer, int64_t now_us) noexcept nogil:
+        """True if only the link shows that a node is alive.
+
+        It has no guard, as upstream's daemons, or its heartbeats do not arrive because a port is blocked.
+        """
+        if peer.heard_on_link:
+            return False
+        return not peer.guarded or (peer.heard_us != 0 and now_us - peer.heard_us >= self.unguarded_us)
+
+    cdef int64_t lease(self, const Peer *peer, int64_t now_us) noexcept nogil:
+        """Time at which the lease from a node ends; 0 if there is none.
+
+        A node without a guard gives a lease as long as it is linked. Nodes of other sites all have guards.
+        """
+        if not peer.used or not peer.linked:
+            return 0
+        if peer.extra_us == 0 and self.is_unguarded(peer, now_us):
+            return now_us + self.interval_us * (self.limit - 1)
+        return peer.lease_us
+
+    cdef cbool has_peers(self) noexcept nogil:
+        cdef uint32_t i
+        for i in range(self.highest):
+            if self.peers[i].used:
+                return True
+        return False
+
+    cdef void settle(self, int64_t now_us) noexcept nogil:
+        """Compute until when this node may serve. Tell the daemon when the lease ends, and when one begins.
+
+        Public addresses may be kept without the leader's lease (`keeps`). A new leader takes them over only
+        after the nodes that it leads have stopped confirming this node's heartbeats.
+        """
+        cdef uint32_t i, count = 0
+        cdef int64_t until_us = NEVER_US
+        cdef int64_t hold_us = 0
+        cdef cbool holds
+        if self.needed == 0 and (self.leader == NOBODY or self.leader == self.pnn):
+            until_us = 0
+            if self.stalled and self.has_peers():
+                # The other nodes go on without a stalled daemon, even if it needs no lease from them.
+                hold_us = EXPIRED_US
+        elif self.stalled or self.is_gone:
+            until_us = EXPIRED_US
+        else:
+            if self.needed > 0:
+                for i in range(self.highest):
+                    if self.peers[i].used and self.peers[i].linked and self.peers[i].extra_us == 0:
+                        self.leases[count] = self.lease(&self.peers[i], now_us)
+                        count += 1
+                if self.needed > count:
+                    until_us = EXPIRED_US
+                else:
+                    nth_element(self.leases, self.leases + (count - self.needed), self.leases + count)
+                    until_us = self.leases[count - self.needed]
+                if self.keeps:
+                    hold_us = max(until_us, EXPIRED_US)
+            if self.leader != NOBODY and self.leader != self.pnn:
+                until_us = min(until_us, self.lease(&self.peers[self.leader], now_us) if self.leader < PEERS else 0)
+            until_us = max(until_us, EXPIRED_US)
+        self.serve_us = until_us
+        self.hold_us = hold_us if hold_us != 0 else until_us
+        # Before the first tick the time is not known.
+        if self.ticked_us == 0:
+            return
+        holds = until_us == 0 or until_us > now_us
+        if not holds and self.held != 0:
+            self.note_lost(now_us)
+        elif holds and (self.held == 0 or (self.held < 0 and until_us != 0)):
+            self.note(LEASE_HELD)
+        # Without the need for a lease there is nothing to tell. When one is needed again,
+        # its state is told anew.
+        self.held = -1 if until_us == 0 else holds
+
+    # -- what happened ------------------------------------------------------------------------
+
+    cdef Notice *note(self, uint8_t kind) noexcept nogil:
+        cdef Notice *notice
+        if self.notice_count == NOTICES:
+            self.notices_lost += 1
+            return NULL
+        notice = &self.notices[self.notice_count]
+        self.notice_count += 1
+        memset(notice, 0, sizeof(Notice))
+        notice.kind = kind
+        return notice
+
+    cdef void see(self, uint32_t pnn, uint8_t sight, uint8_t reason, int64_t now_us) noexcept nogil:
+        """Set a node's state and tell the daemon.
+
+        In the notice, first: us since the node was heard, -1 if never. second: us since its daemon's last
+        known progress. more: limit, interval in us, ms since its link was made.
+        """
+        cdef Peer *peer = &self.peers[pnn]
+        cdef Notice *notice = self.note(SEEN)
+        peer.sight = sight
+        if notice == NULL:
+            return
+        notice.sight = sight
+        notice.reason = reason
+        notice.pnn = pnn
+        notice.first = now_us - peer.heard_us if peer.boot != 0 else -1
+        notice.second = now_us - peer.progress_us if peer.boot != 0 else -1
+        notice.more[0] = self.limit
+        notice.more[1] = <uint32_t>self.interval_us
+        notice.more[2] = <uint32_t>((now_us - peer.linked_us) // 1000) if peer.linked_us != 0 else 0
+
+    cdef void tell_signed(self, uint32_t pnn) noexcept nogil:
+        """Tell the daemon whether a node signs its heartbeats, if that is news. Without a key it is not."""
+        cdef Peer *peer = &self.peers[pnn]
+        cdef uint8_t now_is = TOLD_SIGNED if peer.is_signed else TOLD_UNSIGNED
+        cdef Notice *notice
+        if now_is == peer.told_signed or self.keyring.count == 0:
+            return
+        notice = self.note(SIGNATURES)
+        if notice != NULL:
+            peer.told_signed = now_is
+            notice.pnn = pnn
+            notice.first = peer.is_signed
+
+    cdef void tell_refused(self, int64_t now_us) noexcept nogil:
+        """Tell the daemon how many heartbeats were refused. In the notice, first: the number so far.
+
+        For senders that are no nodes, second: 4 or 6. more: the IP address of the last one.
+        """
+        cdef uint32_t source = 0
+        cdef uint8_t reason = 0
+        cdef Refusal *refusal
+        cdef Notice *notice
+        while self.notice_count < NOTICES // 2:
+            refusal = self.refusals.next(now_us, &source, &reason)
+            if refusal == NULL:
+                return
+            notice = self.note(REFUSED)
+            notice.pnn = source
+            notice.reason = reason
+            notice.first = refusal.count
+            if source == STRANGERS:
+                notice.second = self.stranger_version
+                memcpy(notice.more, self.stranger, 16)
+
+    cdef void note_lost(self, int64_t now_us) noexcept nogil:
+        """Tell the daemon that the lease has ended, and why.
+
+        In the notice, first: number of nodes needed; us without progress if the daemon has stalled.
+        second: number of nodes that confirm. more: up to 5 nodes that do not, each with the ms since its
+        last confirmed heartbeat.
+        """
+        cdef Notice *notice = self.note(LEASE_LOST)
+        cdef Peer *peer
+        cdef uint32_t i
+        cdef int64_t age_ms
+        if notice == NULL:
+            return
+        notice.pnn = self.leader
+        notice.first = self.needed
+        for i in range(self.highest):
+            peer = &self.peers[i]
+            if not peer.used:
+                continue
+            if self.lease(peer, now_us) > now_us:
+                notice.second += 1
+            elif notice.count < NAMED:
+                age_ms = min((now_us - peer.confirmed_us) // 1000, AGE_MS_MAX) if peer.confirmed_us else AGE_NEVER
+                notice.more[2 * notice.count] = i
+                notice.more[2 * notice.count + 1] = <uint32_t>age_ms
+                notice.count += 1
+        if self.is_gone:
+            notice.reason = WHY_GONE
+        elif self.stalled:
+            notice.reason = WHY_STALLED
+            notice.first = now_us - self.progress_us
+        elif notice.second < notice.first:
+            notice.reason = WHY_TOO_FEW
+        else:
+            notice.reason = WHY_LEADER

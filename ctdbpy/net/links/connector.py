@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Connects to another node, with a handshake if the link is to be secure."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from collections.abc import Sequence
+from typing import Final
+
+from ctdbpy.net.links.handshakes import shake_hands
+from ctdbpy.net.links.source_ports import bind_privileged
+from ctdbpy.net.links.tls import HandshakeError, TlsConnection
+
+CONNECT_TIMEOUT_S: Final = 1.0
+#: Number of local ports to try. A port that was just used for a connection to the same node
+#: cannot be used again yet.
+PORTS_TRIED: Final = 4
+
+
+async def dial(own_address: str, address: str, port: int, *, defers_ack: bool = False) -> socket.socket:
+    """Connect from this node's own address: other nodes recognise it by that. Raises OSError.
+
+    defers_ack: the last packet of the handshake waits up to 0.2 s for the first data, and goes with it. The
+    other node sees no connection before.
+    """
+    for _ in range(PORTS_TRIED - 1):
+        try:
+            return await _dial_once(own_address, address, port, defers_ack)
+        except OSError as error:
+            if error.errno != errno.EADDRNOTAVAIL:
+                raise
+    return await _dial_once(own_address, address, port, defers_ack)
+
+
+async def _dial_once(own_address: str, address: str, port: int, defers_ack: bool) -> socket.socket:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    connection = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
+    try:
+        bind_privileged(connection, own_address)
+        if defers_ack:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            await asyncio.get_running_loop().sock_connect(connection, (address, port))
+    except TimeoutError:
+        connection.close()
+        raise OSError(errno.ETIMEDOUT, "") from None
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+async def dial_securely(
+    own: tuple[int, str],
+    other: tuple[int, str],
+    port: int,
+    keys: Sequence[tuple[str, bytes]],
+    *,
+    is_next: bool = False,
+) -> tuple[socket.socket, TlsConnection]:
+    """Connect with the first of these keys that the other node has.
+
+    own, other: number and address of the nodes. is_next: this connection is to continue one direction of the
+    link that is up. Raises HandshakeError if the other node cannot make a secure link, and OSError.
+    """
+    for number, key in enumerate(keys, start=1):
+        connection = await dial(own[1], other[1], port)
+        tls = TlsConnection([key], own[0], other[0], is_client=True, is_next=is_next)
+        try:
+            await shake_hands(connection, tls)
+            return connection, tls
+        except HandshakeError as error:
+            connection.close()
+            if not error.is_key_unknown or number == len(keys):
+                raise
+        except BaseException:
+            connection.close()
+            raise
+    raise HandshakeError("this node has no cluster key")

@@ -1,0 +1,658 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Node links: two one-way TCP connections for each pair of nodes, kept up as long as they are wanted.
+
+Each node connects to every other one, and sends on that connection. It receives on the connection that
+the other node makes. A link is up when both connections exist. Until then nothing is read, because this
+node could not answer.
+
+Between nodes with the same cluster key the connections are secure (`net.links.tls`). A link that began plainly
+becomes secure while it is in use: each node makes a second connection, and closes its first one after the
+last packet. The other node reads the first one to its end, and then continues with the second. So no packet
+is lost, and the core notices nothing.
+
+If another connection arrives while the link is up, the link stays in use until the new connection has
+proved the cluster key, or has delivered a packet of that node, or the old link proves dead. A plain
+connection never replaces a secure one that is alive.
+
+A node connects only while its packets of full size reach the other one (`net.links.path_mtu`).
+
+The file descriptors go to `on_connection` and are not used here any more. Nodes recognise each other by
+address, so outgoing connections are bound to this node's own address.
+
+Source: docs/reference 7.2.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Final
+
+from ctdbpy.errors import HostError
+from ctdbpy.net.links.errno_hints import explain, explain_end
+from ctdbpy.net.links.handshakes import shake_hands, tell_ready
+from ctdbpy.net.links.listener import BACKLOG
+from ctdbpy.net.links.log_rate_limit import SAY_STRANGERS_AGAIN_S, Sayings
+from ctdbpy.net.links.path_mtu import PathMtu, ProbeLost
+from ctdbpy.net.links.peers import RETRY_FIRST_S, Peer
+from ctdbpy.net.links.pending_accepts import Caller, Callers
+from ctdbpy.net.links.security import Security
+from ctdbpy.net.links.source_ports import PRIVILEGED_PORTS
+from ctdbpy.net.links.tcp_info import tcp_info
+from ctdbpy.net.links.tls import HandshakeError, TlsConnection
+from ctdbpy.wire.cluster_keys import ClusterKey
+from ctdbpy.wire.link_security import LinkSecurity, LinkStates
+from ctdbpy.wire.mtu import MtuFault
+from ctdbpy.wire.timeouts import link_allowance_s
+
+RETRY_LAST_S: Final = 1.0
+#: A link that was up for this long is rebuilt at once. One that breaks sooner is rebuilt after a delay.
+STEADY_S: Final = 1.0
+#: Pause before accepting again after an error, such as no free file descriptor.
+ACCEPT_AGAIN_S: Final = 0.2
+
+#: How long a connection may wait beside a link without sending a packet, and how often the
+#: link is checked meanwhile.
+CALLER_WAITS_S: Final = 10.0
+LOOK_S: Final = 0.1
+#: This release speaks as soon as it is connected. A connection that is silent for longer is a port check, or
+#: belongs to an older release or Samba's ctdbd, which are silent until the link is up.
+SILENCE_S: Final = 0.2
+#: The link counts as dead when the other machine has not answered the kernel this many times in a row.
+UNANSWERED_MAX: Final = 2
+#: If a plain link could not be made secure, the next try is after this time.
+SECURE_AGAIN_S: Final = 10.0
+#: When plain links are no longer allowed, those that could not become secure are closed after this time.
+CHANGE_S: Final = 5.0
+#: The record engine's text for a connection that the other side has closed in the orderly way.
+CLOSED: Final = "closed by the other side"
+
+#: A peer is gone if its machine acknowledges nothing for this time, which PauseTolerance extends. If only its
+#: daemon hangs, the core's keepalives notice that.
+SILENCE_MS: Final = 10_000
+#: The longest wait between two retransmissions, from Linux 6.15 on: the option, its least value and default.
+_TCP_RTO_MAX_MS: Final = 44
+_RTO_MAX_MS: Final = (1000, 120_000)
+_OPTIONS: Final = (
+    (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
+    # Each of the two connections carries data in one direction only. With quick acknowledgements, the
+    # kernel would acknowledge every packet before it wakes this process. Without them it acknowledges
+    # every second packet, after this process has read it.
+    (socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0),
+    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 3),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 2),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
+)
+
+
+class Links:
+    """Keeps the links to all wanted nodes. All callbacks run in the event loop.
+
+    pnn: the number of this node.
+    on_connection(link_id, pnn, outgoing, fd, tls): a connection was made; the callee owns the descriptor.
+        Packets for the node go there from now on, through `tls` unless that is None.
+    on_up(pnn), on_down(pnn, reason): both connections exist; one of them broke.
+    on_states(states): it has changed which links are secure.
+    close(link_id, reason): close a connection that was handed over.
+    finish(link_id): the same, once everything has been sent that waits there.
+    tell_keys(pnn, data): send `data` to the node's `hear_keys`.
+    probe(pnn): send something over the link, so that the kernel finds out if it is dead.
+    unanswered(link_id): number of times in a row that the kernel got no answer on this connection.
+    link_fd, ask_to_probe, on_mtu_fault: see `PathMtu`.
+    only_privileged: refuse nodes that connect from a port that ordinary users can have.
+    spawn(name, coroutine): the daemon's function to start a task.
+    """
+
+    def __init__(
+        self,
+        listener: socket.socket,
+        pnn: int,
+        own_address: str,
+        port: int,
+        *,
+        on_connection: Callable[[int, int, bool, int, TlsConnection | None], None],
+        on_up: Callable[[int], None],
+        on_down: Callable[[int, str], None],
+        on_states: Callable[[LinkStates], None],
+        close: Callable[[int, str], None],
+        finish: Callable[[int], None],
+        tell_keys: Callable[[int, bytes], None],
+        probe: Callable[[int], None],
+        unanswered: Callable[[int], int],
+        link_fd: Callable[[int], int],
+        ask_to_probe: Callable[[int, int], None],
+        on_mtu_fault: Callable[[int, MtuFault | None], None],
+        log: Callable[[str], None],
+        spawn: Callable[..., asyncio.Task[None]],
+        only_privileged: bool = False,
+        security: LinkSecurity = LinkSecurity.ALLOW,
+    ) -> None:
+        self._listener = listener
+        self._pnn = pnn
+        self._own_address = own_address
+        self._port = port
+        self._on_connection = on_connection
+        self._on_up = on_up
+        self._on_down = on_down
+        self._close = close
+        self._finish = finish
+        self._tell_keys = tell_keys
+        self._probe = probe
+        self._unanswered = unanswered
+        self._link_fd = link_fd
+        self._allowance_s = 0
+        self._log = log
+        self._spawn = spawn
+        self._only_privileged = only_privileged
+        self._sayings = Sayings(log)
+        self._security = Security((pnn, own_address), port, security, self._sayings, on_states)
+        self._peers: dict[int, Peer] = {}
+        self.path_mtu = PathMtu(
+            (pnn, own_address),
+            port,
+            self._peers,
+            link_fd=link_fd,
+            tear_down=self._tear_down,
+            ask_to_probe=ask_to_probe,
+            on_fault=on_mtu_fault,
+            spawn=spawn,
+        )
+        self._callers = Callers(self._greet, self._spoken, self.path_mtu.hear, self._nothing)
+        self._next_link_id = 1
+        self._owners: dict[int, tuple[int, bool]] = {}
+        self._accept_again: asyncio.TimerHandle | None = None
+
+    def start(self) -> None:
+        """Begin to accept connections. Calling it again does nothing."""
+        asyncio.get_running_loop().add_reader(self._listener.fileno(), self._accept)
+
+    def stop(self) -> None:
+        """Stop accepting and connecting. The record engine closes the existing connections."""
+        if self._accept_again is not None:
+            self._accept_again.cancel()
+        asyncio.get_running_loop().remove_reader(self._listener.fileno())
+        self._listener.close()
+        self._callers.stop()
+        self.path_mtu.stop()
+        for peer in self._peers.values():
+            peer.stop()
+
+    def set_limits(self, tunables: Mapping[str, int]) -> None:
+        """Use a new PauseTolerance, also for the connections that exist. Called whenever tunables change."""
+        before_s, self._allowance_s = self._allowance_s, link_allowance_s(tunables["PauseTolerance"])
+        if self._allowance_s == before_s:
+            return
+        for link_id in self._owners:
+            # The record engine may have closed the connection.
+            if (fd := self._link_fd(link_id)) >= 0:
+                with suppress(OSError), socket.fromfd(fd, socket.AF_INET, socket.SOCK_STREAM) as connection:
+                    self._set_timeouts(connection, resets=True)
+
+    def want(self, pnn: int, address: str) -> None:
+        """Keep up a link to this node from now on."""
+        if pnn in self._peers:
+            self._peers[pnn].address = address
+            self._peers[pnn].refused_until_s = 0.0
+            self._peers[pnn].hurry.set()
+            return
+        self._peers[pnn] = Peer(pnn, address)
+        self._show()
+        self._connect_soon(self._peers[pnn])
+
+    def drop(self, pnn: int, reason: str, *, forget: bool, refused_s: float = 0.0) -> None:
+        """Close a link. Unless `forget` is set, it is built again, but not before `refused_s` have passed."""
+        peer = self._peers.get(pnn)
+        if peer is None:
+            return
+        if forget:
+            del self._peers[pnn]
+            peer.stop()
+            self._callers.drop(pnn)
+        if refused_s:
+            peer.refused_until_s = self._now_s() + refused_s
+            self._callers.drop(pnn)
+        self._tear_down(peer, reason)
+
+    def closed(self, link_id: int, reason: str) -> None:
+        """Note that a connection has ended, as the record engine reports."""
+        pnn, outgoing = self._owners.pop(link_id, (-1, False))
+        peer = self._peers.get(pnn)
+        if peer is None or link_id != (peer.outgoing if outgoing else peer.incoming):
+            return
+        if not outgoing and reason == CLOSED and self._continue(peer):
+            return
+        which = "to" if outgoing else "from"
+        why = explain_end(reason, self._port)
+        if outgoing and not peer.incoming:
+            self._sayings.say(
+                f"node {pnn} at {peer.address} port {self._port} accepted our connection, but did not "
+                f"connect to this node before it ended: {why}; is {self._own_address} in its nodes file?"
+            )
+        self._tear_down(peer, f"connection {which} {peer.address} port {self._port}: {why}")
+
+    def _tear_down(self, peer: Peer, reason: str) -> None:
+        """Close both connections.
+
+        One alone is useless, and the other node has to notice that it must connect again.
+        """
+        was_up, standing = peer.is_up, (peer.outgoing, peer.incoming)
+        if was_up and self._now_s() - max(peer.outgoing_since_s, peer.incoming_since_s) >= STEADY_S:
+            peer.next_try_s, peer.retry_s = 0.0, RETRY_FIRST_S
+        peer.outgoing = peer.incoming = 0
+        if peer.securer is not None:
+            peer.securer.cancel()
+        for caller in self._callers.of(peer.pnn):
+            if caller.is_next:
+                self._callers.close(caller)
+            else:
+                self._await_word(caller)
+        for link_id in standing:
+            if link_id:
+                self._close(link_id, reason)
+        if was_up:
+            self._on_down(peer.pnn, reason)
+        self._show()
+        if self._peers.get(peer.pnn) is peer:
+            self._connect_soon(peer)
+
+    # -- connecting ---------------------------------------------------------------
+
+    def _connect_soon(self, peer: Peer) -> None:
+        if peer.connector is None or peer.connector.done():
+            peer.connector = self._spawn(f"link to node {peer.pnn}", self._connect(peer))
+
+    async def _connect(self, peer: Peer) -> None:
+        while self._peers.get(peer.pnn) is peer and not peer.outgoing:
+            wait_s = max(peer.next_try_s, peer.refused_until_s) - self._now_s()
+            if wait_s > 0:
+                if await _comes(peer.hurry, wait_s):
+                    peer.next_try_s = 0.0
+                continue
+            # Set the next time even if this try succeeds: a link that breaks at once must not be
+            # rebuilt without a pause.
+            peer.next_try_s = self._now_s() + peer.retry_s
+            peer.retry_s = min(peer.retry_s * 2, RETRY_LAST_S)
+            try:
+                await self._try_connect(peer)
+            except ProbeLost:
+                await self.path_mtu.report(peer)
+            except HandshakeError as error:
+                self._security.failed(peer, str(error))
+                self._show()
+            except HostError as error:
+                self._sayings.say(f"cannot use the connection to node {peer.pnn}: {error}")
+            except OSError as error:
+                refusal = explain(error.errno or errno.EIO, self._port)
+                if refusal not in peer.refusals:
+                    peer.refusals.add(refusal)
+                    where = f"node {peer.pnn} at {peer.address} port {self._port}"
+                    self._log(f"cannot connect to {where}: {refusal}")
+
+    async def _try_connect(self, peer: Peer) -> None:
+        """Connect once. Raises ProbeLost, HandshakeError, HostError and OSError."""
+        tls = None
+        if self._security.is_wanted(peer):
+            await self.path_mtu.admit(peer)
+            connection, tls = await self._security.dial(peer)
+        else:
+            connection = await self.path_mtu.dial(peer)
+        peer.refusals.clear()
+        peer.outgoing = self._hand_over(peer.pnn, True, connection, tls)
+        peer.outgoing_is_secure = tls is not None
+        peer.outgoing_since_s = self._now_s()
+        # This also shows the other node at once that it is not a port check, and whether it is plain.
+        self._tell_keys(peer.pnn, self._security.key_ids())
+        caller = self._callers.best(peer.pnn)
+        if caller is not None:
+            self._use(caller)
+
+    # -- accepting -----------------------------------------------------------------
+
+    def _accept(self) -> None:
+        for _ in range(BACKLOG):
+            try:
+                connection, address = self._listener.accept()
+            except (BlockingIOError, InterruptedError):
+                return
+            except OSError as error:
+                why = explain(error.errno or 0, self._port)
+                self._sayings.say(f"cannot accept a node's connection: {why}")
+                loop = asyncio.get_running_loop()
+                loop.remove_reader(self._listener.fileno())
+                self._accept_again = loop.call_later(ACCEPT_AGAIN_S, self.start)
+                return
+            self._take(connection, address[0], address[1])
+
+    def _take(self, connection: socket.socket, address: str, port: int) -> None:
+        peer = next((peer for peer in self._peers.values() if peer.address == address), None)
+        if peer is None:
+            self._sayings.say(
+                f"refused a connection from '{address}': no node of the nodes file has this address",
+                SAY_STRANGERS_AGAIN_S,
+            )
+            connection.close()
+            return
+        if self._only_privileged and port >= PRIVILEGED_PORTS:
+            self._sayings.say(
+                f"refused a connection from node {peer.pnn} ({address}): it comes from a port that any user "
+                "there can have, and '[cluster] privileged ports only' is set",
+                SAY_STRANGERS_AGAIN_S,
+            )
+            connection.close()
+            return
+        if self._now_s() < peer.refused_until_s:
+            connection.close()
+            return
+        connection.setblocking(False)
+        caller = self._callers.add(peer.pnn, connection, port)
+        if peer.incoming:
+            # After a restart, a node connects before this node has noticed the end of the old link.
+            self._probe(peer.pnn)
+            self._doubt_later(caller)
+            return
+        self._await_word(caller)
+        if not peer.outgoing:
+            # The node is there: connect to it now.
+            peer.hurry.set()
+
+    def _await_word(self, caller: Caller) -> None:
+        """Give a caller some time to say what it is."""
+        caller.wake_in(SILENCE_S, self._silent)
+
+    def _silent(self, caller: Caller) -> None:
+        """Take a caller for a node although it says nothing: those of older releases do not."""
+        if caller.greeting is None:
+            caller.is_mute = True
+            self._use(caller)
+
+    def _use(self, caller: Caller) -> None:
+        """Use an incoming connection: together with this node's own connection it completes the link."""
+        peer = self._peers[caller.pnn]
+        if caller.tls is None and self._security.is_required:
+            self._callers.close(caller)
+            self._security.refuse(peer)
+            self._show()
+            return
+        if peer.incoming or not peer.outgoing:
+            return
+        connection = self._callers.take(caller)
+        try:
+            peer.incoming = self._hand_over(peer.pnn, False, connection, caller.tls)
+        except OSError as error:
+            # The connection has ended already.
+            why = explain(error.errno or 0, self._port)
+            self._sayings.say(f"cannot take node {peer.pnn}'s connection: {why}")
+            return
+        except HostError as error:
+            self._sayings.say(f"cannot use node {peer.pnn}'s connection: {error}")
+            return
+        peer.incoming_since_s = self._now_s()
+        peer.incoming_is_privileged = caller.is_privileged
+        peer.incoming_is_secure = caller.tls is not None
+        peer.insecure = ""
+        for other in self._callers.of(peer.pnn):
+            if other.has_spoken:
+                self._callers.end(other, "a newer connection is in use")
+            else:
+                self._doubt_later(other)
+        self._show()
+        self.path_mtu.link_up(peer)
+        self._on_up(peer.pnn)
+        if caller.tls is None:
+            # If the node has tried a handshake in vain, it may try again now.
+            self._tell_keys(peer.pnn, self._security.key_ids())
+        self._secure_soon(peer)
+
+    # -- connections beside an existing link -------------------------------------------
+
+    def _doubt_later(self, caller: Caller) -> None:
+        caller.wake_in(LOOK_S, self._doubt)
+
+    def _doubt(self, caller: Caller) -> None:
+        """Check a link beside which the node has connected again: it may be dead without a sign yet."""
+        peer = self._peers[caller.pnn]
+        if not peer.is_up:
+            return
+        unanswered = max(self._unanswered(peer.outgoing), self._unanswered(peer.incoming))
+        # After a tolerated gap, a live link has unanswered retransmissions, too. A host that has restarted
+        # resets the link at the next one.
+        if unanswered >= UNANSWERED_MAX and not self._allowance_s:
+            self._tear_down(peer, f"{peer.address} connected again, and the old link is dead")
+        elif self._now_s() - caller.since_s >= CALLER_WAITS_S and not caller.is_next:
+            why = "the link is secure, and it is not" if caller.has_spoken else "it sent no packet"
+            self._callers.end(caller, why)
+        else:
+            self._doubt_later(caller)
+
+    def _spoken(self, caller: Caller) -> None:
+        """Handle a caller that has proved the cluster key or sent its first packet.
+
+        It is the node itself, so the old link must be dead, unless the node wants to continue it here.
+        """
+        peer = self._peers[caller.pnn]
+        if caller.tls is not None and not self._security.shares_key(peer):
+            peer.key_ids = (caller.tls.key_id,)
+        if caller.is_next:
+            self._promise(caller)
+            return
+        if not peer.is_up:
+            self._use(caller)
+            return
+        if peer.incoming_is_secure and caller.tls is None:
+            # Any program there could have sent this packet. If the link is dead, `_doubt` finds out.
+            return
+        if peer.incoming_is_privileged and not caller.is_privileged and caller.tls is None:
+            self._callers.end(caller, "the node's daemon connects from a port that needs root's privilege")
+            return
+        if self._now_s() - peer.incoming_since_s >= STEADY_S:
+            self._tear_down(peer, f"{peer.address} connected again")
+            return
+        # Perhaps both nodes have just started, and this node's own connection is as new as the
+        # other's. If this node closed it, the other node would close this one, and so on. So replace
+        # only the incoming connection.
+        old, peer.incoming = peer.incoming, 0
+        self._close(old, "the node connected again")
+        self._on_down(caller.pnn, f"{peer.address} connected again")
+        self._use(caller)
+
+    def _nothing(self, caller: Caller, why: str) -> None:
+        peer = self._peers.get(caller.pnn)
+        if peer is not None and peer.is_up:
+            self._sayings.say(
+                f"ignored a connection from {peer.address} beside the link of node {caller.pnn}: {why} "
+                "(a port scan or a monitoring check?)",
+                SAY_STRANGERS_AGAIN_S,
+            )
+
+    # -- secure links --------------------------------------------------------------------
+
+    def set_keys(self, keys: tuple[ClusterKey, ...]) -> None:
+        """Use the first of these keys for new connections, and accept all of them.
+
+        Links that are up stay up. Plain ones become secure if the other node has one of the keys, too.
+        """
+        self._security.use(keys)
+        self._begin_anew()
+
+    def set_security(self, setting: LinkSecurity) -> None:
+        """Change what this node asks of its links. Those that are secure, or can become so, stay up."""
+        if setting is self._security.setting:
+            return
+        self._security.setting = setting
+        self._begin_anew()
+        if self._security.is_required:
+            asyncio.get_running_loop().call_later(CHANGE_S, self._close_plain)
+
+    @property
+    def is_security_required(self) -> bool:
+        """True if this node makes no plain links."""
+        return self._security.is_required
+
+    def is_secure(self, pnn: int) -> bool:
+        """True if the link with a node is up and secure in both directions."""
+        peer = self._peers.get(pnn)
+        return peer is not None and peer.is_up and peer.is_secure
+
+    async def renew(self, pnn: int) -> str:
+        """Continue this node's direction of a secure link on a new connection, with the present key.
+
+        Returns why that is not possible, or "". Nothing is lost, and the link stays up.
+        """
+        peer = self._peers.get(pnn)
+        if peer is None or not peer.is_up or not peer.is_secure:
+            return f"there is no secure link with node {pnn}"
+        try:
+            await self._move(peer)
+        except (HostError, OSError) as error:
+            return f"the link with node {pnn} keeps its old connection: {error}"
+        return ""
+
+    def hear_keys(self, pnn: int, data: bytes) -> None:
+        """A node says which cluster keys it has."""
+        if (peer := self._peers.get(pnn)) is not None:
+            self._security.hear_keys(peer, data)
+            self._secure_soon(peer)
+
+    def _begin_anew(self) -> None:
+        """Tell the other nodes which keys this node has, and make secure what can be."""
+        for peer in self._peers.values():
+            peer.insecure = ""
+            peer.hurry.set()
+            if peer.outgoing:
+                self._tell_keys(peer.pnn, self._security.key_ids())
+            self._secure_soon(peer)
+        self._show()
+
+    def _close_plain(self) -> None:
+        for peer in list(self._peers.values()):
+            if self._security.is_required and peer.is_up and not peer.is_secure:
+                self._security.refuse(peer)
+                self._tear_down(peer, "it is plain, and 'link security' is 'require' now")
+
+    def _greet(self, caller: Caller) -> None:
+        """A caller begins a handshake."""
+        if self._security.keys:
+            caller.greeting = self._spawn(f"handshake with node {caller.pnn}", self._shake_hands(caller))
+        else:
+            self._turn_away(caller, "it wants a secure link, and this node has no cluster key")
+
+    async def _shake_hands(self, caller: Caller) -> None:
+        try:
+            tls = TlsConnection(self._security.keys, self._pnn, caller.pnn, is_client=False)
+            await shake_hands(caller.connection, tls)
+        except (HostError, OSError) as error:
+            caller.greeting = None
+            self._turn_away(caller, str(error))
+            return
+        caller.greeting, caller.tls, caller.has_spoken = None, tls, True
+        self._spoken(caller)
+
+    def _turn_away(self, caller: Caller, why: str) -> None:
+        self._callers.close(caller)
+        where = f"{self._peers[caller.pnn].address} (node {caller.pnn})"
+        self._sayings.say(f"refused a connection from {where}: {why}", SAY_STRANGERS_AGAIN_S)
+
+    def _secure_soon(self, peer: Peer) -> None:
+        """Make this node's direction of a plain link secure, if the other node can."""
+        can = peer.is_up and self._security.shares_key(peer) and self._peers.get(peer.pnn) is peer
+        if can and not peer.outgoing_is_secure and (peer.securer is None or peer.securer.done()):
+            peer.securer = self._spawn(f"secure link to node {peer.pnn}", self._secure(peer))
+
+    async def _secure(self, peer: Peer) -> None:
+        try:
+            await self._move(peer)
+        except (HostError, OSError) as error:
+            self._sayings.say(f"the link to node {peer.pnn} at {peer.address} stays plain for now: {error}")
+            asyncio.get_running_loop().call_later(SECURE_AGAIN_S, self._secure_soon, peer)
+            return
+        peer.outgoing_is_secure = True
+        self._show()
+
+    async def _move(self, peer: Peer) -> None:
+        """Continue this node's direction of a link on a secure connection. Raises HostError, OSError."""
+        old = peer.outgoing
+        connection, tls = await self._security.dial_next(peer)
+        if peer.outgoing != old or not peer.is_up:
+            connection.close()
+            raise HostError("it broke meanwhile")
+        peer.outgoing = self._hand_over(peer.pnn, True, connection, tls)
+        self._finish(old)
+
+    def _promise(self, caller: Caller) -> None:
+        """Tell a node that this one will continue the node's direction of the link on this connection."""
+        try:
+            if self._peers[caller.pnn].is_up and caller.tls is not None:
+                tell_ready(caller.connection, caller.tls)
+                return
+        except (HostError, OSError):
+            pass
+        self._callers.close(caller)
+
+    def _continue(self, peer: Peer) -> bool:
+        """Continue a link on the connection that the node has made for that, if there is one."""
+        caller = self._callers.next_of(peer.pnn)
+        if caller is None:
+            return False
+        try:
+            peer.incoming = self._hand_over(peer.pnn, False, self._callers.take(caller), caller.tls)
+        except (HostError, OSError):
+            return False
+        peer.incoming_is_secure = True
+        self._show()
+        return True
+
+    def _show(self) -> None:
+        self._security.show(self._peers.values())
+
+    def _hand_over(
+        self, pnn: int, outgoing: bool, connection: socket.socket, tls: TlsConnection | None
+    ) -> int:
+        """Give a connection to the record engine; returns its link_id. Raises HostError and OSError."""
+        try:
+            for level, option, value in _OPTIONS:
+                connection.setsockopt(level, option, value)
+            self._set_timeouts(connection)
+        except OSError:
+            connection.close()
+            raise
+        link_id = self._next_link_id
+        self._next_link_id += 1
+        self._owners[link_id] = (pnn, outgoing)
+        self._on_connection(link_id, pnn, outgoing, connection.detach(), tls)
+        return link_id
+
+    def _set_timeouts(self, connection: socket.socket, *, resets: bool = False) -> None:
+        """Let a connection outlast the gaps that are tolerated, and go on soon after them. Raises OSError.
+
+        resets: it may have had other timeouts before.
+        """
+        timeout_ms = SILENCE_MS + 1000 * self._allowance_s
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+        if not self._allowance_s and not resets:
+            return
+        least_ms, default_ms = _RTO_MAX_MS
+        # On a WAN link, an acknowledgement must have time to arrive.
+        wanted_ms = max(least_ms, 4 * tcp_info(connection.fileno()).rtt_us // 1000)
+        # Older kernels do not have the option. The allowance covers their backoff.
+        with suppress(OSError):
+            connection.setsockopt(
+                socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, wanted_ms if self._allowance_s else default_ms
+            )
+
+    @staticmethod
+    def _now_s() -> float:
+        return asyncio.get_running_loop().time()
+
+
+async def _comes(event: asyncio.Event, limit_s: float) -> bool:
+    """Wait for an event that is set from now on. False if that does not happen in time."""
+    event.clear()
+    try:
+        async with asyncio.timeout(limit_s):
+            return await event.wait()
+    except TimeoutError:
+        return False

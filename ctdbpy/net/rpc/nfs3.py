@@ -1,0 +1,102 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Just enough of an NFSv3 client to find a file as root, and to lock one byte of it.
+
+Source: RFC 1813 (NFSv3, MOUNT and NLM 4).
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import struct
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final
+
+from ctdbpy.errors import ServiceError
+from ctdbpy.net.rpc import oncrpc
+from ctdbpy.net.rpc.oncrpc import Service, Xdr, opaque, uint
+
+_TIMEOUT_S: Final = 10.0
+_MNT, _LOOKUP, _CREATE, _UNLOCK, _NM_LOCK = 1, 3, 8, 4, 22
+
+
+class LockStatus(IntEnum):
+    """GRACE: the server accepts only reclaims in a grace period, and only new locks outside of one."""
+
+    GRANTED = 0
+    DENIED = 1
+    GRACE = 4
+
+
+@dataclass(frozen=True, slots=True)
+class Lock:
+    """An exclusive lock on one byte of the file with this handle. The status monitor does not watch it."""
+
+    file: bytes
+    owner: str
+    offset: int = 0
+
+    def pack(self) -> bytes:
+        owner = opaque(self.owner.encode()) + uint(1)
+        return opaque(b"localhost") + opaque(self.file) + owner + struct.pack(">QQ", self.offset, 1)
+
+
+@dataclass(frozen=True, slots=True)
+class Client:
+    """Calls a server on this host. Each method raises ServiceError, or OSError with the server's error.
+
+    A port that is None is asked from the port mapper. is_privileged: calls come from a port below 1024.
+    """
+
+    address: str
+    nfs_port: int | None = None
+    lock_port: int | None = None
+    is_privileged: bool = False
+
+    def mount(self, path: str) -> bytes:
+        """The handle of an exported directory."""
+        return _checked(self._call(Service("mountd", oncrpc.MOUNT, 3), _MNT, opaque(path.encode()))).opaque()
+
+    def lookup(self, directory: bytes, name: str) -> bytes:
+        """The handle of a name in a directory."""
+        return self._nfs(_LOOKUP, opaque(directory) + opaque(name.encode())).opaque()
+
+    def create(self, directory: bytes, name: str) -> None:
+        """Create an empty file that does not exist yet."""
+        guarded_with_mode = uint(1) + uint(1) + uint(0o600) + uint(0) * 5
+        self._nfs(_CREATE, opaque(directory) + opaque(name.encode()) + guarded_with_mode)
+
+    def lock(self, lock: Lock, *, is_reclaim: bool = False) -> LockStatus:
+        """Ask for a lock, without waiting for it."""
+        exclusive_without_waiting = uint(0) + uint(1)
+        status = self._nlm(_NM_LOCK, exclusive_without_waiting + lock.pack() + uint(is_reclaim) + uint(1))
+        if status not in list(LockStatus):
+            raise ServiceError(f"the lock manager answers with status {status}")
+        return LockStatus(status)
+
+    def unlock(self, lock: Lock) -> None:
+        """Release a lock, if it is held."""
+        self._nlm(_UNLOCK, lock.pack())
+
+    def _nfs(self, procedure: int, arguments: bytes) -> Xdr:
+        return _checked(self._call(Service("nfs", oncrpc.NFS, 3, self.nfs_port), procedure, arguments))
+
+    def _nlm(self, procedure: int, arguments: bytes) -> int:
+        lock_manager = Service("nlockmgr", oncrpc.LOCK_MANAGER, 4, self.lock_port)
+        reply = self._call(lock_manager, procedure, opaque(b"ctdb") + arguments)
+        reply.opaque()  # The cookie.
+        return reply.uint()
+
+    def _call(self, service: Service, procedure: int, arguments: bytes) -> Xdr:
+        source, root = self.address if self.is_privileged else None, oncrpc.unix_credential()
+        return oncrpc.call(
+            self.address, service, procedure, arguments, timeout_s=_TIMEOUT_S, source=source, credential=root
+        )
+
+
+def _checked(reply: Xdr) -> Xdr:
+    """Raise OSError for a status of NFS or MOUNT. The low ones are the same as in errno."""
+    if status := reply.uint():
+        raise OSError(status, os.strerror(status) if status <= errno.EMLINK else f"NFS status {status}")
+    return reply

@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Samba's winbindd: start, stop, and a ping through the interface of its clients."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.services.runtime import checks, commands, service_control, supervisor
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.services.runtime.supervisor import Supervised
+
+_WINBINDD: Final = Daemon(("winbind",), ("winbindd", "-D"), "winbindd", Path("/run/samba/winbindd.pid"))
+_PING: Final = ("wbinfo", "--ping")
+_READY_TIMEOUT_S: Final = 2.0
+
+
+def run(event: Event) -> None:
+    """Handle an event. Raises ServiceError with what is wrong."""
+    name = event.text("CTDB_SERVICE_WINBIND")
+    winbindd = replace(_WINBINDD, units=(name,)) if name else _WINBINDD
+    match event.name:
+        case "startup":
+            service_control.restart(event, winbindd)
+        case "shutdown":
+            service_control.stop(event, winbindd)
+        case "reload":
+            service_control.reload(event, winbindd)
+        case "monitor":
+            supervisor.monitor(event, _supervised(event, winbindd), lambda: _check(event, winbindd))
+        case supervisor.ENDED:
+            supervisor.handle_end(event, _supervised(event, winbindd))
+        case _:
+            pass  # other events do not concern it
+
+
+def _supervised(event: Event, winbindd: Daemon) -> Supervised:
+    return Supervised(
+        "49.winbind",
+        winbindd,
+        start=lambda: service_control.start(event, winbindd),
+        check_ready=lambda: commands.run(_PING, timeout_s=_READY_TIMEOUT_S),
+    )
+
+
+def _check(event: Event, winbindd: Daemon) -> None:
+    with checks.waiting(
+        event, lambda: "winbindd's answer", lambda: service_control.check_not_stopped(winbindd)
+    ):
+        commands.run(_PING, timeout_s=None)

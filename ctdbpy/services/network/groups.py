@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Groups of nodes of which one has a duty, the NAT gateway or LVS's director, and the choice of that node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from ctdbpy.config.services.lists import Member
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.runtime import ctdb_tool
+from ctdbpy.services.runtime.ctdb_tool import NodeStatus
+from ctdbpy.services.runtime.event import Event
+
+#: The least time that the duty's address stays on its node without a `monitor` event.
+LIFETIME_S: Final = 60
+
+_WELL: Final = ("Unknown", "Disabled", "Unhealthy", "Inactive")
+
+
+def here(nodes: Iterable[NodeStatus]) -> NodeStatus:
+    """This node. Raises ServiceError."""
+    for node in nodes:
+        if node.is_here:
+            return node
+    raise ServiceError("cannot find this node among those that the daemon knows")
+
+
+def is_follower_only(event: Event, members: Iterable[Member]) -> bool:
+    """Whether this node is marked as follower-only, so that it never has the duty. Raises ServiceError."""
+    address = here(ctdb_tool.node_statuses(event)).address
+    return any(not member.may_lead for member in members if member.address == address)
+
+
+def choose_gateway(members: Iterable[Member], nodes: Sequence[NodeStatus]) -> NodeStatus | None:
+    """The gateway: the first healthy node, or else the best of the others.
+
+    An unhealthy or a stopped node is better than none, because the other nodes can still reach it. A disabled
+    node is never chosen, because an administrator has taken it out. None if all are disabled or disconnected.
+    """
+    able = _of(nodes, (member for member in members if member.may_lead))
+    for spared in (_WELL, ("Disconnected", "Disabled", "Stopped"), ("Disconnected", "Disabled")):
+        for node in able:
+            if not node.has(*spared):
+                return node
+    return None
+
+
+def usable(members: Iterable[Member], nodes: Sequence[NodeStatus]) -> list[NodeStatus]:
+    """The healthy nodes, or if there are none, all that are active and not disabled."""
+    ours = _of(nodes, members)
+    well = [node for node in ours if not node.has(*_WELL)]
+    return well or [node for node in ours if not node.has("Disabled", "Inactive")]
+
+
+def lifetime(event: Event) -> tuple[str, ...]:
+    """Arguments for `ip` that let an address expire unless each `monitor` event renews it.
+
+    A node that is cut off, or whose daemon was killed, runs no `monitor` event. Its address expires, because
+    another node has the duty by then. Raises ServiceError.
+    """
+    interval_s = ctdb_tool.tunable(event, "MonitorInterval")
+    # Two events may be missed, and the scripts that run before this one may be slow.
+    seconds = str(max(LIFETIME_S, 3 * interval_s + LIFETIME_S // 2))
+    return ("valid_lft", seconds, "preferred_lft", seconds)
+
+
+def show_status(event: Event, members: Iterable[Member]) -> None:
+    """Answer with the lines of `ctdb nodestatus` about the members."""
+    addresses = {member.address for member in members}
+    for line in ctdb_tool.said(event, "nodestatus", "all").splitlines():
+        words = line.split()
+        if len(words) > 1 and words[1] in addresses:
+            event.answers.append(line)
+
+
+def _of(nodes: Sequence[NodeStatus], members: Iterable[Member]) -> list[NodeStatus]:
+    addresses = {member.address for member in members}
+    return [node for node in nodes if node.address in addresses]

@@ -1,0 +1,299 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Reads NFS-Ganesha's configuration, and its records of NFSv4 clients.
+
+An NFSv4 client may claim its locks only from a server that knows the client from before. NFS-Ganesha keeps a
+directory for each of its clients, named after the client. To take over clients of another server, it reads
+such directories below RecoveryRoot/WORD/RecoveryDir when it gets `5:WORD` over D-Bus.
+
+Source: nfs-ganesha 4.3, 6.5 and 9.14, ganesha-core-config(8) and src/SAL/recovery/.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.storage.shares import Share
+
+#: WORD for the clients of other nodes. New releases accept only an address, and all release the NFSv3 locks
+#: that were taken at it. So this is the IPv4 dummy address, which no host has.
+WORD: Final = "192.0.0.8"
+#: A `%dir` often has a file for each export, and a server can have 65535 exports.
+_INCLUDES_MAX: Final = 100_000
+_NAME_BYTES_MAX: Final = 4096
+_INCLUDE: Final = re.compile(r"^[ \t]*%(include|dir)[ \t]+\"?([^\s\";]+)\"?[ \t;]*$", re.MULTILINE)
+_QUOTED: Final = r""""(?:\\.|[^"\\])*"|'[^']*'"""
+_VALUE: Final = rf'{_QUOTED}|[^;"}}\n]*'
+_LIST: Final = r"[^;}]*"
+#: A comment, or a text in quotes, in which '#' begins none.
+_COMMENT: Final = re.compile(rf"({_QUOTED})|#.*")
+#: These FSALs serve directories of this host. With the others, such as CEPH and GLUSTER, `Path` lies inside
+#: the storage.
+_LOCAL_FSALS: Final = frozenset({"VFS", "XFS", "GPFS", "LUSTRE"})
+#: These FSALs need no storage, so they never wait for one.
+_MEMORY_FSALS: Final = frozenset({"MEM", "PSEUDO"})
+
+
+class GaneshaConfiguration:
+    """A configuration file and the files that it includes."""
+
+    def __init__(self, path: Path) -> None:
+        """Raises CheckError if the file cannot be read."""
+        self._includes = 0
+        self._text = self._read(path)
+        self._defaults = "".join(_blocks(self._text, "EXPORT_DEFAULTS"))
+
+    def exports(self) -> list[Share]:
+        """The exported directories of this host."""
+        found = []
+        for export in _blocks(self._text, "EXPORT"):
+            if _is_local(export):
+                found += [Share(path, self._is_writable(export)) for path in _values(export, "Path") if path]
+        return found
+
+    def remote_exports_3(self) -> list[str]:
+        """The writable NFSv3 exports of storage that is not mounted here, by the paths that clients mount."""
+        name = "Pseudo" if self.is_on("mount_path_pseudo") else "Path"
+        found = []
+        for export in _blocks(self._text, "EXPORT"):
+            if not _is_local(export) and _fsals(export) - _MEMORY_FSALS and self._is_writable(export):
+                found += _values(export, name)[:1] if self._offers(export, 3) else []
+        return found
+
+    def uses_fsal(self, name: str, version: int) -> bool:
+        """Whether a writable export with this FSAL is offered by this version of NFS."""
+        return version in self.versions and any(
+            name in _fsals(export) and self._is_writable(export) and self._offers(export, version)
+            for export in _blocks(self._text, "EXPORT")
+        )
+
+    @property
+    def has_remote_storage(self) -> bool:
+        """Whether it may serve storage that is not mounted on this host. `%url` can hide any export."""
+        exports = _blocks(self._text, "EXPORT")
+        return "%url" in self._text or any(not _is_local(e) and _fsals(e) - _MEMORY_FSALS for e in exports)
+
+    def value(self, name: str, default: str = "") -> str:
+        """A parameter's value. If several blocks have the parameter, the first one counts."""
+        return next(iter(_values(self._text, name)), default)
+
+    @property
+    def versions(self) -> tuple[int, ...]:
+        """The versions of NFS that clients may use."""
+        said = _values("".join(_blocks(self._text, "NFS_CORE_PARAM")), "(?:NFS_)?Protocols", _LIST)
+        return tuple(version for version in (3, 4) if not said or str(version) in said[0])
+
+    @property
+    def speaks_4(self) -> bool:
+        """Whether clients may use NFSv4. That is the default."""
+        return 4 in self.versions
+
+    @property
+    def recovers(self) -> bool:
+        """Whether it can take over NFSv4 clients of other servers from the directories of `offer`."""
+        return self.speaks_4 and self._backend == "fs" and not self.is_on("RecoveryBackendIPBased")
+
+    def is_on(self, name: str) -> bool:
+        """Whether a boolean parameter is set to true."""
+        return self.value(name).lower() in ("true", "yes", "on")
+
+    def complaints(self) -> list[str]:
+        """Settings that make clients lose their locks when an address moves, each with its repair."""
+        found = self._complaints_4() if self.speaks_4 else []
+        if self.is_on("Graceless"):
+            found.append("clients cannot reclaim their locks without a grace period: set 'Graceless = false'")
+        return found
+
+    def _complaints_4(self) -> list[str]:
+        found = []
+        if self._backend != "fs":
+            found.append(
+                f"with RecoveryBackend = {self._backend} no clients are taken over: "
+                "set 'RecoveryBackend = fs'"
+            )
+        elif not self.recovers:
+            found.append("records by address are not passed on: set 'RecoveryBackendIPBased = false'")
+        if not self.value("Server_Scope"):
+            found.append(
+                "clients take the nodes for unrelated servers: set the same 'Server_Scope = \"NAME\"' "
+                "in the block NFSv4 on all nodes"
+            )
+        return [f"NFSv4 clients lose their locks when an address moves: {each}" for each in found]
+
+    # -- records of clients -------------------------------------------------------------------
+
+    @property
+    def records(self) -> Path:
+        """The directory with its own clients.
+
+        If it knows of other servers, there is one more level, for each server.
+        """
+        return self._root / self._directory
+
+    def clients(self) -> set[str]:
+        """Its own clients, each as the path of its directory: a long name is split into several levels."""
+        return _clients(self.records)
+
+    def old_clients(self) -> set[str]:
+        """The clients that may reclaim their locks in the current grace period."""
+        return _clients(self._root / self.value("RecoveryOldDir", "v4old"))
+
+    def offer(self, clients: Iterable[str], *, with_marker: bool = False) -> None:
+        """Create directories for clients of other nodes where NFS-Ganesha looks for them.
+
+        with_marker: add the file that says that a client has completed its last reclaim. Raises ServiceError.
+        """
+        place = self._root / WORD / self._directory
+        try:
+            shutil.rmtree(place, ignore_errors=True)
+            place.mkdir(parents=True)
+            for client in clients:
+                if _is_name(client):
+                    (place / client).mkdir(parents=True, exist_ok=True)
+                    if with_marker:
+                        (place / client / "reclaim_complete").touch()
+        except OSError as error:
+            raise ServiceError(
+                f"cannot list clients for NFS-Ganesha in '{place}': {error.strerror}"
+            ) from None
+
+    # -- private --------------------------------------------------------------------------------
+
+    @property
+    def _backend(self) -> str:
+        return self.value("RecoveryBackend", "fs").lower()
+
+    @property
+    def _root(self) -> Path:
+        return Path(self.value("RecoveryRoot", "/var/lib/nfs/ganesha"))
+
+    @property
+    def _directory(self) -> str:
+        return self.value("RecoveryDir", "v4recov")
+
+    def _offers(self, export: str, version: int) -> bool:
+        versions = _values(export, "Protocols", _LIST) or _values(self._defaults, "Protocols", _LIST)
+        return not versions or str(version) in "".join(versions)
+
+    def _is_writable(self, export: str) -> bool:
+        # An export's blocks CLIENT may allow more than the export itself.
+        kinds = _values(export, "Access_Type") or _values(self._defaults, "Access_Type")
+        return "RW" in map(str.upper, kinds)
+
+    def _read(self, path: Path, outer: tuple[str, ...] = ()) -> str:
+        """The file's text with its includes. outer: the real paths of the files that include it."""
+        try:
+            text = path.read_text(encoding="utf-8", errors="replace")
+        except OSError as error:
+            raise CheckError(f"cannot read '{path}': {error.strerror}") from None
+
+        def included(found: re.Match[str]) -> str:
+            named = path.parent / found[2]
+            files = [named] if found[1] == "include" else _files(named)
+            return "\n".join(self._include(file, (*outer, os.path.realpath(path))) for file in files)
+
+        return _INCLUDE.sub(included, _COMMENT.sub(r"\1", text))
+
+    def _include(self, path: Path, outer: tuple[str, ...]) -> str:
+        self._includes += 1
+        if self._includes > _INCLUDES_MAX or not path.exists() or os.path.realpath(path) in outer:
+            return ""
+        return self._read(path, outer)
+
+
+def names_from(clients: Iterable[str], addresses: set[str]) -> list[str]:
+    """The names that clients at these addresses use for themselves.
+
+    A directory's name has both: `::ffff:192.0.2.1-(22:Linux NFSv4.2 host)`.
+    """
+    found = []
+    for client in clients:
+        address, _, rest = client.replace("/", "").partition("-(")
+        if address.removeprefix("::ffff:") in addresses:
+            name = rest.partition(":")[2].removesuffix(")")
+            found.append(_from_hexadecimal(name) if name.startswith("0x") else name)
+    return [name for name in found if name]
+
+
+def _files(named: Path) -> list[Path]:
+    """The files of a `%dir`, whose last part may be a pattern. NFS-Ganesha skips symbolic links."""
+    found = named.parent.glob(named.name) if set(named.name) & set("*?[") else named.glob("*")
+    return sorted(file for file in found if file.is_file() and not file.is_symlink())
+
+
+def _values(text: str, name: str, value: str = _VALUE) -> list[str]:
+    return [_unquoted(each.strip()) for each in re.findall(rf"\b{name}\s*=\s*({value})", text, re.IGNORECASE)]
+
+
+def _blocks(text: str, name: str) -> Iterator[str]:
+    """The text of each block with this name, with the blocks inside it."""
+    depth, begin, level = 0, 0, -1
+    for token in re.finditer(rf"{_QUOTED}|(\b{name}\s*)?\{{|\}}", text, re.IGNORECASE):
+        if token[0] == "}":
+            depth -= 1
+            if begin and depth == level:
+                yield text[begin : token.start()]
+                begin = 0
+        elif token[0].endswith("{"):
+            if token[1] and not begin:
+                begin, level = token.end(), depth
+            depth += 1
+
+
+def _fsals(export: str) -> set[str]:
+    return {name.upper() for block in _blocks(export, "FSAL") for name in _values(block, "Name")}
+
+
+def _is_local(export: str) -> bool:
+    return not _fsals(export) or bool(_fsals(export) & _LOCAL_FSALS)
+
+
+def _unquoted(text: str) -> str:
+    if text.startswith('"'):
+        return re.sub(r"\\(.)", r"\1", text[1:-1])
+    return text[1:-1] if text.startswith("'") else text
+
+
+def _from_hexadecimal(text: str) -> str:
+    """Decode a hexadecimal name. NFS-Ganesha writes names with a slash like that, as those of NFSv4.0."""
+    try:
+        return bytes.fromhex(text[2:]).replace(b"\0", b"").decode(errors="replace")
+    except ValueError:
+        return text
+
+
+def _clients(records: Path) -> set[str]:
+    found: set[str] = set()
+    for top in _directories(records):
+        if re.fullmatch(r"node-?\d+", top):
+            found |= {os.path.relpath(each, top) for each in _leaves(records, top)}
+        else:
+            found |= _leaves(records, top)
+    return found
+
+
+def _leaves(root: Path, top: str) -> set[str]:
+    """The directories below `top` that have no subdirectories."""
+    found = set()
+    for place, directories, _files in os.walk(root / top):
+        if not directories:
+            found.add(os.path.relpath(place, root))
+    return found - {top} if re.fullmatch(r"node-?\d+", top) else found
+
+
+def _directories(place: Path) -> list[str]:
+    try:
+        return [entry.name for entry in os.scandir(place) if entry.is_dir(follow_symlinks=False)]
+    except OSError:
+        return []  # NFS-Ganesha has not been started yet.
+
+
+def _is_name(client: str) -> bool:
+    """Whether a name is safe as a path below the recovery directory, and not too long."""
+    parts = client.split("/")
+    return len(client.encode()) <= _NAME_BYTES_MAX and all(part not in ("", ".", "..") for part in parts)

@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The grace period, in which clients reclaim their locks after a failover."""

@@ -1,0 +1,290 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A process on each node that extends the grace period until clients can reclaim their locks.
+
+That can take minutes, and no event may last so long. The process lives as long as the daemon. It has a thread
+for each thing that can hang:
+
+    the file system   `Sentinels` acquires and releases this node's sentinel locks
+    the database      `Reclaims` decides when clients are told, and sees NFSv4 clients arrive
+    the server        `_extend_grace` renews the grace period while any node has a hold
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import CheckError, CtdbpyError
+from ctdbpy.net.rpc import oncrpc
+from ctdbpy.services.nfs import events
+from ctdbpy.services.nfs.grace import requests
+from ctdbpy.services.nfs.grace.requests import LOCK_NODE
+from ctdbpy.services.nfs.locking import nlm
+from ctdbpy.services.nfs.sentinel_locks import NAME, Sentinel
+from ctdbpy.services.nfs.servers import Server, server_of
+from ctdbpy.services.nfs.shared_state import Records
+from ctdbpy.services.runtime import checks, configured, state
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
+from ctdbpy.wire.srvids import SRVID_NFSD_RANGE
+
+_SRVID_HOLD: Final = SRVID_NFSD_RANGE | 2
+_STEP_S: Final = 0.25
+_RETRY_S: Final = 1.0
+_RENEW_S: Final = 2.0
+#: Sentinels are acquired again this often: exports change, and users can delete the file.
+_REFRESH_S: Final = 30.0
+#: The wait without a sentinel. GlusterFS releases locks after 42 s.
+_BLIND_S: Final = 60.0
+#: CephFS keeps the session of NFS-Ganesha for 300 s. The maximum leaves a grace period before FORGET_S.
+_TIMEOUT_S, _TIMEOUT_MAX_S = 360, 480
+
+#: "settling": just acquired after a wait. The file system may still be releasing the session's other locks.
+Status = Literal["waiting", "settling", "held", "failed"]
+
+
+def run(event: Event) -> None:
+    """Work until the daemon ends, which raises ClientError."""
+    with (
+        suppress(BlockingIOError),
+        checks.locked(requests.path(event, "process"), waits=False),
+        Connection(configured.paths(event).socket) as daemon,
+    ):
+        server, timeout_s = server_of(event), _TIMEOUT_S
+        try:
+            timeout_s = event.number("CTDB_NFS_RELEASE_TIMEOUT", _TIMEOUT_S, most=_TIMEOUT_MAX_S)
+        except CheckError as error:
+            event.warnings.append(str(error))
+        sentinels = Sentinels(event, server.sentinels if timeout_s else lambda _role: [])
+        steps = (sentinels.step, Reclaims(event, server, sentinels, timeout_s).step)
+        ended = threading.Event()
+        threads = [threading.Thread(target=_repeat, args=(event, step, ended), daemon=True) for step in steps]
+        for thread in threads:
+            thread.start()
+        try:
+            _extend_grace(event, server, daemon, threads)
+        finally:
+            ended.set()
+
+
+class Sentinels:
+    """Holds the sentinel locks of this node's roles. status: by role and number, once tried."""
+
+    def __init__(self, event: Event, sentinels_of: Callable[[str], list[Sentinel]]) -> None:
+        self._event = event
+        self._sentinels_of = sentinels_of
+        self._known: dict[Sentinel, Sentinel] = {}
+        self._denied: set[Sentinel] = set()
+        self._next_s = 0.0
+        self._backoff_s = _RETRY_S
+        self.status: dict[tuple[str, int], Status] = {}
+
+    def step(self, now_s: float) -> None:
+        """Acquire and release locks, if the roles have changed or it is time to retry."""
+        wanted = requests.roles(self._event, "wanted")
+        if wanted.items() == self.status.keys() and now_s < self._next_s:
+            return
+        self._next_s = now_s + _RETRY_S
+        troubles: list[str] = []
+        used: set[Sentinel] = set()
+        self.status = {key: self._acquire(key, used, troubles) for key in wanted.items()}
+        failed = {role for (role, _), status in self.status.items() if status == "failed"}
+        for sentinel in [each for each in self._known if each not in used and each.role not in failed]:
+            try:
+                sentinel.release()
+            except oncrpc.SilenceError:
+                continue
+            except (CtdbpyError, OSError):
+                pass  # The lock has ended with its server or export.
+            del self._known[sentinel]
+        self._denied &= used
+        if set(self.status.values()) <= {"held", "failed"} and used == self._known.keys():
+            self._next_s = now_s + (self._backoff_s if failed else _REFRESH_S)
+        self._backoff_s = min(2 * self._backoff_s, _REFRESH_S) if failed else _RETRY_S
+        state.write(requests.path(self._event, "trouble"), next(iter(troubles), ""))
+
+    def _acquire(self, key: tuple[str, int], used: set[Sentinel], troubles: list[str]) -> Status:
+        errors: dict[str, Exception] = {}
+        is_waiting, sentinels = False, []
+        try:
+            sentinels = [self._known.setdefault(each, each) for each in self._sentinels_of(key[0])]
+        except (CtdbpyError, OSError) as error:
+            errors["the exports"] = error
+        used.update(sentinels)
+        for sentinel in sentinels:
+            try:
+                if sentinel.acquire():
+                    self._denied.discard(sentinel)
+                else:
+                    self._denied.add(sentinel)
+            except oncrpc.SilenceError:
+                is_waiting = True
+            except (CtdbpyError, OSError) as error:
+                errors[f"the export '{sentinel.path}'"] = error
+        troubles += (
+            f"cannot lock '{NAME}' in {place}: {getattr(reason, 'strerror', reason)}; "
+            "NFSv3 clients may lose their locks in a failover"
+            for place, reason in errors.items()
+        )
+        # An error does not show that a lock has been released.
+        if is_waiting or any(each.role == key[0] for each in self._denied):
+            return "waiting"
+        if errors:
+            return "failed"
+        return "settling" if self.status.get(key) == "waiting" else "held"
+
+
+@dataclass(slots=True)
+class _Wait:
+    """A role that waits for its sentinel locks."""
+
+    since_s: float
+    renewed_s: float
+
+
+class Reclaims:
+    """Ends holds, and sends the notices that events have deferred."""
+
+    def __init__(self, event: Event, server: Server, sentinels: Sentinels, timeout_s: float) -> None:
+        self._event = event
+        self._server = server
+        self._sentinels = sentinels
+        self._timeout_s = timeout_s
+        self._waits: dict[tuple[str, int], _Wait] = {}
+        self._check_s = 0.0
+
+    def step(self, now_s: float) -> None:
+        """Do what has become possible. Raises CtdbpyError and OSError."""
+        event = self._event
+        if now_s >= self._check_s:
+            self._check_s = now_s + _RENEW_S
+            self._resign_if_inactive()
+            self._see_restart()
+        wanted, ready = requests.roles(event, "wanted"), requests.roles(event, "ready")
+        self._waits = {
+            key: self._waits.get(key, _Wait(now_s, now_s)) for key in wanted.items() - ready.items()
+        }
+        for (role, number), wait in self._waits.items():
+            if self._finish(role, number, wait, now_s):
+                ready[role] = number
+                state.write(requests.path(event, "ready"), ready)
+        if not self._waits:
+            requests.end_hold(event, "storage")
+        if requests.path(event, "due").exists():
+            if events.is_forwarding(event):
+                nlm.tell_clients(event)
+            else:
+                events.tell_clients(event, self._server)
+        self._see_arrivals()
+
+    def _finish(self, role: str, number: int, wait: _Wait, now_s: float) -> bool:
+        """Let the clients of a role be told if its wait is over, and return whether it is."""
+        event, status = self._event, self._sentinels.status.get((role, number))
+        waited_s = now_s - wait.since_s
+        timeout_s = min(self._timeout_s, _BLIND_S) if status == "failed" else self._timeout_s
+        is_over = status == "held" or waited_s >= timeout_s
+        if not is_over and waited_s and now_s < wait.renewed_s + _RENEW_S:
+            return False
+        with Records(event) as records:
+            if any(holder.server == ("" if role == LOCK_NODE else role) for holder in records.holders()):
+                requests.hold(event, "storage", requests.PATIENCE_S)
+                if role == LOCK_NODE or self._server.begins_grace_at_once:
+                    self._server.renew_grace()
+                if not is_over:
+                    if waited_s and wait.renewed_s == wait.since_s:
+                        event.warnings.append(
+                            f"NFSv3 clients wait for the file system to release locks ({role})"
+                        )
+                    wait.renewed_s = now_s
+                    return False
+                if self._timeout_s:
+                    event.warnings.append(
+                        f"the file system has released the previous node's locks ({role}, {waited_s:.1f} s)"
+                        if status == "held"
+                        else f"no sentinel lock after {waited_s:.0f} s ({role}): clients may lose their locks"
+                    )
+            if role == LOCK_NODE:
+                records.end_waiting(number)
+        return True
+
+    def _resign_if_inactive(self) -> None:
+        """Release all locks of a banned or stopped node. Its events cannot, as they need the database."""
+        wanted = requests.roles(self._event, "wanted")
+        if not wanted:
+            return
+        with Connection(configured.paths(self._event).socket) as daemon:
+            if not Cluster(daemon).node(daemon.pnn).flags & NodeFlag.INACTIVE:
+                return
+        if LOCK_NODE in wanted:
+            nlm.resign(self._event)
+        else:
+            self._server.drop_locks(list(self._server.watched()))
+            requests.want(self._event, {})
+            state.forget(events.state_of(self._event) / "hosted")
+
+    def _see_arrivals(self) -> None:
+        for name, clients in requests.holds(self._event).items():
+            if clients:
+                with Records(self._event) as records:
+                    listed = records.version_4()
+                if all(
+                    any(client in listed[pnn] for pnn in listed.keys() - before)
+                    for client, before in clients.items()
+                ):
+                    requests.end_hold(self._event, name)
+                    self._event.warnings.append(f"all NFSv4 clients have reached their new nodes ({name})")
+
+    def _see_restart(self) -> None:
+        """Give the NFSv4 clients of a restarted server a whole lease to notice that."""
+        note = requests.path(self._event, "life")
+        life, before = self._server.life(), state.read(note)
+        if not life or life == before:
+            return
+        clients = self._server.remembered_4()
+        if clients and before is None:
+            # A node that returns still remembers the clients that other nodes have taken over.
+            with Records(self._event) as records:
+                clients = clients.difference(
+                    *(v for pnn, v in records.version_4().items() if pnn != records.pnn)
+                )
+        if clients:
+            requests.hold(self._event, "restart", self._server.lease_s - self._server.grace_s)
+        state.write(note, life)
+
+
+def _extend_grace(event: Event, server: Server, daemon: Connection, threads: list[threading.Thread]) -> None:
+    """Announce this node's holds, and follow those of all nodes. Returns if a thread has crashed."""
+    daemon.listen(_SRVID_HOLD)
+    sent_s = renewed_s = 0.0
+    while all(thread.is_alive() for thread in threads):
+        if time.monotonic() >= sent_s + _RETRY_S and requests.holds(event):
+            daemon.message(BROADCAST_CONNECTED, _SRVID_HOLD, b"hold")
+            sent_s = time.monotonic()
+        if daemon.message_to(_SRVID_HOLD, timeout_s=_RETRY_S) and time.monotonic() >= renewed_s + _RENEW_S:
+            with suppress(CtdbpyError):  # `monitor` reports a server that does not answer.
+                server.extend_grace()
+            renewed_s = time.monotonic()
+        while event.warnings:
+            line = event.warnings.pop(0)
+            with suppress(OSError), requests.path(event, "log").open("a", encoding="utf-8") as log:
+                log.write(f"at {time.strftime('%T')}: {line}\n")
+
+
+def _repeat(event: Event, step: Callable[[float], None], ended: threading.Event) -> None:
+    """Poll: neither the lock manager nor the database tells of a change."""
+    last_error = ""
+    while not ended.is_set():
+        try:
+            step(time.monotonic())
+            ended.wait(_STEP_S)
+        except (CtdbpyError, OSError) as error:
+            if str(error) != last_error:
+                event.warnings.append(f"{error}; will retry")
+            last_error = str(error)
+            ended.wait(_RETRY_S)

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What events ask of the process in `nfs_reclaim`, and what it answers. Both use small files.
+
+    holds/NAME   a reason to extend the grace period of all nodes, with its deadline
+    wanted       this node's roles, each with a number that changes when the node gets the role again
+    ready        those roles whose clients can reclaim their locks
+    due          an event has deferred its notices to clients
+    trouble      why a sentinel lock cannot be used
+    log          lines for the daemon's log, which the next `monitor` event prints
+
+A role is LOCK_NODE, or without 61.nlm-forward a public address.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from ctdbpy.services.runtime import checks, commands, configured, state
+from ctdbpy.services.runtime.event import Event
+
+LOCK_NODE: Final = "lock-node"
+#: The hold from the begin of a grace period to the end of its takeover run.
+TAKEOVER: Final = "takeover"
+#: How long a grace period waits for a takeover run, and for clients that do not answer their notices.
+PATIENCE_S: Final = 60.0
+
+
+def path(event: Event, name: str) -> Path:
+    """One of the files."""
+    return event.keep("nfs-reclaim") / name
+
+
+def start(event: Event) -> None:
+    """Start the process, unless it runs already or the daemon does not. Raises ServiceError."""
+    if configured.paths(event).socket.exists():
+        try:
+            with checks.locked(path(event, "process"), waits=False):
+                pass
+        except BlockingIOError:
+            return
+        commands.leave_running([sys.executable, "-P", "-m", "ctdbpy.services", "statd", "reclaim"])
+
+
+def monitor(event: Event) -> None:
+    """Restart the process if it has ended, and pass on what it has to say. Raises ServiceError."""
+    start(event)
+    with suppress(FileNotFoundError):
+        log = path(event, "log").rename(path(event, "log.old"))
+        event.warnings.extend(log.read_text(encoding="utf-8").splitlines())
+    if trouble := state.read(path(event, "trouble")):
+        event.troubles.append(trouble)
+
+
+def roles(event: Event, name: str) -> dict[str, int]:
+    """The roles that are "wanted" or "ready"."""
+    return state.read(path(event, name)) or {}
+
+
+def want(event: Event, wanted: dict[str, int]) -> None:
+    """Have the sentinel locks of these roles acquired, and all others released. Raises ServiceError."""
+    if wanted != roles(event, "wanted"):
+        state.write(path(event, "wanted"), wanted)
+        if wanted:
+            start(event)
+
+
+def hold(event: Event, name: str, duration_s: float, clients: dict[str, list[int]] | None = None) -> None:
+    """Extend the grace period of all nodes for this long, or until `end_hold`. Raises ServiceError.
+
+    clients: NFSv4 clients, each with the nodes that list it now. The hold ends when each is at another node.
+    """
+    if duration_s > 0:
+        state.write(
+            path(event, "holds") / name, {"until_s": time.monotonic() + duration_s, "clients": clients}
+        )
+
+
+def end_hold(event: Event, name: str) -> None:
+    """End a hold, if it exists."""
+    state.forget(path(event, "holds") / name)
+
+
+def holds(event: Event) -> dict[str, Any]:
+    """The holds that have not expired, each with its clients."""
+    found = {file.name: state.read(file) for file in path(event, "holds").glob("*")}
+    return {
+        name: each["clients"] for name, each in found.items() if each and time.monotonic() < each["until_s"]
+    }

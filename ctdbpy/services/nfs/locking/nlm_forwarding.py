@@ -1,0 +1,347 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""How a node treats lock traffic that arrives at its public addresses: it serves, forwards or drops it.
+
+A forwarder sends this traffic to the lock node's own address and keeps the client's address as the source,
+because the lock node's status monitor has to know the client, not the forwarder. By itself the lock node
+would then answer the client directly, from an address that the client never asked. So a forwarder writes its
+number into the packets (DSCP). The lock node keeps the number as the connection's mark, and routes packets
+with this mark back through the forwarder, which restores the addresses.
+
+All rules are in one nftables table. It is replaced as a whole, so there is no moment without rules.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from ipaddress import ip_address
+from itertools import product
+from pathlib import Path
+from typing import Any, Final
+
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.runtime import commands
+
+FAMILY: Final = "inet"
+TABLE: Final = "ctdb_nlm"
+#: DSCP has six bits, and 0 means that the packet was not forwarded.
+NODES_MAX: Final = 63
+#: First mark of connections and packets, first routing table, and the preference of routing rules.
+MARK_BASE: Final = 0x4E4C_4D00
+TABLE_BASE: Final = 45990000
+RULE_PREFERENCE: Final = 9000
+
+_LIMIT_S: Final = 5.0
+_SYSCTL: Final = Path("/proc/sys/net/ipv4")
+_PROTOCOLS: Final = ("tcp", "udp")
+
+_DAY_S: Final = 86400
+_CLIENTS_MAX: Final = 65535
+
+Command = dict[str, Any]
+
+_CONNECTION_MARK: Final[Command] = {"ct": {"key": "mark"}}
+_CONNECTION_STATE: Final[Command] = {"ct": {"key": "state"}}
+_CONNECTION_STATUS: Final[Command] = {"ct": {"key": "status"}}
+
+
+@dataclass(frozen=True, slots=True)
+class Forwarding:
+    """What this node should do with lock traffic.
+
+    nodes: each node's own address by pnn; empty while they are unknown.
+    lock_node: the pnn of the lock node, or None if there is none.
+    public: the addresses that clients may ask here.
+    ports: those of the lock manager and of the status monitor, the same on every node.
+    """
+
+    pnn: int
+    nodes: dict[int, str]
+    lock_node: int | None
+    public: tuple[str, ...]
+    ports: tuple[int, ...]
+
+    def __str__(self) -> str:
+        if self.lock_node is None:
+            return "lock traffic is dropped: there is no lock node"
+        if self.lock_node == self.pnn:
+            return "lock traffic is served by this node"
+        return f"lock traffic is forwarded to node {self.lock_node} at '{self.nodes[self.lock_node]}'"
+
+
+def apply(wanted: Forwarding) -> None:
+    """Load the rules and routes, then make the kernel forget earlier connections. Raises ServiceError."""
+    _check(wanted)
+    route(wanted)
+    replace_rules(wanted)
+    forget_connections(wanted.ports)
+
+
+def route(wanted: Forwarding) -> bool:
+    """Set up the kernel's routing, and leave connections alone. Raises ServiceError.
+
+    Returns True if a routing rule or a route was missing. Network managers remove those of other programs.
+    """
+    if wanted.lock_node is not None:
+        _prepare_kernel()
+    return wanted.lock_node == wanted.pnn and _route_answers(wanted)
+
+
+def replace_rules(wanted: Forwarding) -> None:
+    """Replace the nftables table. Connections that the kernel knows go on as before. Raises ServiceError."""
+    _nft(rules(wanted))
+
+
+def is_applied() -> bool:
+    """Whether the nftables table exists. A firewall that reloads its own rules may have deleted it."""
+    return commands.run(["nft", "list", "table", FAMILY, TABLE], timeout_s=_LIMIT_S, check=False).status == 0
+
+
+def forget_connections(ports: Sequence[int]) -> None:
+    """Make the kernel forget its connections to these ports. Raises ServiceError.
+
+    Otherwise it would go on sending their packets where the old rules sent them. A client that repeats its
+    call from the same port would ask a dead node for ever.
+
+    The kernel tracks a forgotten connection again from its next packet. If that is an answer, the server
+    counts as the connection's origin. So both directions are deleted.
+    """
+    for protocol, port, end in product(_PROTOCOLS, ports, ("dst", "src")):
+        argv = ["conntrack", "-D", "-p", protocol, f"--orig-port-{end}", str(port)]
+        ended = commands.run(argv, timeout_s=_LIMIT_S, check=False)
+        # conntrack also fails if there was nothing to delete.
+        if ended.status != 0 and "0 flow entries" not in ended.complaints:
+            raise ServiceError(f"cannot delete connections with '{' '.join(argv)}': {ended.last_words}")
+
+
+def rules(wanted: Forwarding) -> list[Command]:
+    """The whole table as nftables commands in JSON."""
+    own = wanted.nodes.get(wanted.pnn)
+    table: list[Command] = [
+        {"add": {"table": _table()}},
+        {"delete": {"table": _table()}},
+        {"add": {"table": _table()}},
+        _chain("early", type="filter", hook="prerouting", prio=-150),
+    ]
+    if own is None:
+        # If this node was the lock node before it lost power, other nodes may still forward to it.
+        from_outside = _match({"meta": {"key": "iifname"}}, "lo", op="!=")
+        return [*table, _rule("early", from_outside, *_at(wanted.ports), {"drop": None})]
+    table += _protection(wanted)
+    if wanted.lock_node == wanted.pnn:
+        return table + _serving(wanted, own)
+    # A node that forwards to this one does not know yet that another node is the lock node.
+    table.append(_drop("early", own, wanted.ports))
+    for address in wanted.public:
+        # Only IPv4 can be forwarded, because the nodes' own addresses are IPv4. Other lock traffic is
+        # dropped: if each node served it, two clients could get the same lock.
+        if wanted.lock_node is None or not _is_ipv4(address):
+            table.append(_drop("early", address, wanted.ports))
+    if wanted.lock_node is not None:
+        table += _forwarding(wanted, wanted.nodes[wanted.lock_node])
+    return table
+
+
+# -- private -----------------------------------------------------------------------------------
+
+
+def _protection(wanted: Forwarding) -> list[Command]:
+    """Forward lock traffic to the nodes, and no other new connections: `ip_forward` would let them pass."""
+    return [
+        _chain("forward", type="filter", hook="forward", prio=0),
+        _rule("forward", _match(_CONNECTION_STATUS, "dnat", op="in"), {"accept": None}),
+        _rule("forward", _match(_CONNECTION_STATE, "new", op="in"), *_to_nodes(wanted), {"drop": None}),
+    ]
+
+
+def _serving(wanted: Forwarding, own: str) -> list[Command]:
+    """Rules of the lock node: it remembers the forwarder of each connection and of each client.
+
+    So its own calls to a client (GRANTED: a lock that the client waited for is free) take the same way back.
+    """
+    table = [_chain("answers", type="route", hook="output", prio=-150)]
+    forwarders = [pnn for pnn in wanted.nodes if pnn != wanted.pnn]
+    for pnn in forwarders:
+        clients = f"clients_{pnn}"
+        table += [
+            _set_of_clients(clients),
+            _rule(
+                "early",
+                *_to(own, wanted.ports),
+                _match(_field("ip", "dscp"), _number(pnn)),
+                _put(_CONNECTION_MARK, _mark(pnn)),
+                _remember(clients),
+            ),
+            _rule(
+                "answers",
+                _match(_field("ip", "saddr"), own),
+                _match(_field("ip", "daddr"), f"@{clients}"),
+                _match(_CONNECTION_STATE, "new", op="in"),
+                _put(_CONNECTION_MARK, _mark(pnn)),
+            ),
+        ]
+    for pnn in forwarders:
+        table.append(
+            _rule(
+                "answers",
+                _match(_CONNECTION_MARK, _mark(pnn)),
+                _put({"meta": {"key": "mark"}}, _mark(pnn)),
+            )
+        )
+    return table
+
+
+def _forwarding(wanted: Forwarding, lock_address: str) -> list[Command]:
+    """Rules of a forwarder.
+
+    Calls from the lock node to a client leave from the address that the client asked.
+    """
+    table = [
+        _chain("send_on", type="nat", hook="prerouting", prio=-100),
+        _chain("send_back", type="nat", hook="postrouting", prio=100),
+    ]
+    for number, address in enumerate(wanted.public):
+        if not _is_ipv4(address):
+            continue
+        clients = f"clients_{number}"
+        to_it = _to(address, wanted.ports)
+        table += [
+            _set_of_clients(clients),
+            _rule("early", *to_it, _put(_field("ip", "dscp"), _number(wanted.pnn)), _remember(clients)),
+            _rule("send_on", *to_it, {"dnat": {"family": "ip", "addr": lock_address}}),
+            _rule(
+                "send_back",
+                _match(_field("ip", "saddr"), lock_address),
+                _match(_field("ip", "daddr"), f"@{clients}"),
+                {"snat": {"family": "ip", "addr": address}},
+            ),
+        ]
+    return table
+
+
+def _check(wanted: Forwarding) -> None:
+    if max(wanted.nodes, default=0) >= NODES_MAX:
+        raise ServiceError(f"cannot forward lock traffic: there are more than {NODES_MAX} nodes")
+    strange = [address for address in wanted.nodes.values() if not _is_ipv4(address)]
+    if strange:
+        raise ServiceError(f"cannot forward lock traffic: node address '{strange[0]}' is not an IPv4 address")
+
+
+def _nft(commands_: list[Command]) -> None:
+    text = json.dumps({"nftables": commands_})
+    commands.run(["nft", "-j", "-f", "-"], timeout_s=_LIMIT_S, input=text)
+
+
+def _prepare_kernel() -> None:
+    """Have the kernel forward packets, send no redirects, and accept what other nodes forward."""
+    _write(_SYSCTL / "ip_forward", "1")
+    for interface in (_SYSCTL / "conf").iterdir():
+        _write(interface / "send_redirects", "0")
+        # 1 accepts a packet only on the interface through which an answer would leave, 2 on any interface.
+        filter_ = interface / "rp_filter"
+        if filter_.read_text(encoding="ascii").strip() == "1":
+            _write(filter_, "2")
+
+
+def _write(path: Path, value: str) -> None:
+    try:
+        if path.read_text(encoding="ascii").strip() != value:
+            path.write_text(value, encoding="ascii")
+    except FileNotFoundError:
+        pass  # The interface was removed.
+    except OSError as error:
+        raise ServiceError(f"cannot set '{path}' to {value}: {error.strerror}") from None
+
+
+def _route_answers(wanted: Forwarding) -> bool:
+    """Route packets with a forwarder's mark through that forwarder: they answer what it has forwarded.
+
+    Returns True if something had to be added.
+    """
+    marks = {(rule.get("fwmark"), rule.get("table")) for rule in _show("rule", "show")}
+    defaults = _show("route", "show", "default", "table", "all")
+    gateways = {(each.get("gateway"), each.get("table")) for each in defaults}
+    lines = []
+    for pnn, address in wanted.nodes.items():
+        if pnn == wanted.pnn:
+            continue
+        mark, table = hex(_mark(pnn)), str(TABLE_BASE + pnn)
+        if (mark, table) not in marks:
+            lines.append(f"rule add pref {RULE_PREFERENCE} fwmark {mark} lookup {table}")
+        if (address, table) not in gateways:
+            lines.append(f"route replace default via {address} table {table}")
+    if lines:
+        commands.run(["ip", "-batch", "-"], timeout_s=_LIMIT_S, input="\n".join(lines) + "\n")
+    return bool(lines)
+
+
+def _show(*words: str) -> list[dict[str, Any]]:
+    said = commands.run(["ip", "-4", "-json", "-Numeric", *words], timeout_s=_LIMIT_S).output
+    return list(json.loads(said or "[]"))
+
+
+def _number(pnn: int) -> int:
+    return pnn + 1
+
+
+def _mark(pnn: int) -> int:
+    return MARK_BASE | _number(pnn)
+
+
+def _is_ipv4(address: str) -> bool:
+    return ip_address(address).version == 4
+
+
+def _table() -> dict[str, str]:
+    return {"family": FAMILY, "name": TABLE}
+
+
+def _chain(name: str, **base: Any) -> Command:
+    return {"add": {"chain": {"family": FAMILY, "table": TABLE, "name": name, "policy": "accept", **base}}}
+
+
+def _rule(chain: str, *expressions: Command) -> Command:
+    return {"add": {"rule": {"family": FAMILY, "table": TABLE, "chain": chain, "expr": list(expressions)}}}
+
+
+def _match(left: Any, right: Any, op: str = "==") -> Command:
+    return {"match": {"op": op, "left": left, "right": right}}
+
+
+def _field(protocol: str, name: str) -> Command:
+    return {"payload": {"protocol": protocol, "field": name}}
+
+
+def _put(key: Command, value: Any) -> Command:
+    return {"mangle": {"key": key, "value": value}}
+
+
+def _drop(chain: str, address: str, ports: Sequence[int]) -> Command:
+    return _rule(chain, *_to(address, ports), {"drop": None})
+
+
+def _set_of_clients(name: str) -> Command:
+    """A set of client addresses that rules fill. An address stays for a day after its last packet."""
+    kind = {"type": "ipv4_addr", "flags": ["timeout"], "timeout": _DAY_S, "size": _CLIENTS_MAX}
+    return {"add": {"set": {"family": FAMILY, "table": TABLE, "name": name, **kind}}}
+
+
+def _remember(clients: str) -> Command:
+    return {"set": {"op": "update", "elem": _field("ip", "saddr"), "set": f"@{clients}"}}
+
+
+def _to_nodes(wanted: Forwarding) -> tuple[Command]:
+    return (_match(_field("ip", "daddr"), {"set": sorted(wanted.nodes.values())}),)
+
+
+def _to(address: str, ports: Sequence[int]) -> tuple[Command, Command, Command]:
+    """Matches packets to an address at one of the ports."""
+    return (_match(_field("ip" if _is_ipv4(address) else "ip6", "daddr"), address), *_at(ports))
+
+
+def _at(ports: Sequence[int]) -> tuple[Command, Command]:
+    return (
+        _match({"meta": {"key": "l4proto"}}, {"set": list(_PROTOCOLS)}),
+        _match(_field("th", "dport"), {"set": list(ports)}),
+    )

@@ -1,0 +1,258 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Checks that the RPC services of NFS answer, and restarts those that do not.
+
+Checks are read from the files `NN.SERVICE.check` in nfs-checks.d, in upstream's format. Without any such file
+the DEFAULTS are used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from ctdbpy.config.services.nfs_checks import Check, check_files, read_check
+from ctdbpy.errors import CheckError, ConfigError, ServiceError
+from ctdbpy.net.rpc import oncrpc
+from ctdbpy.net.rpc.oncrpc import Service
+from ctdbpy.services.nfs.servers import Offer
+from ctdbpy.services.runtime import commands, state
+from ctdbpy.services.runtime.checks import checking, waiting
+from ctdbpy.services.runtime.event import Event
+
+_PROGRAMS: Final = {
+    "portmapper": Service("portmapper", oncrpc.PORTMAPPER, 2, oncrpc.PORTMAPPER_PORT),
+    "status": Service("status", oncrpc.STATUS, 1),
+    "nfs": Service("nfs", oncrpc.NFS, 3),
+    "mountd": Service("mountd", oncrpc.MOUNT, 3),
+    "nlockmgr": Service("nlockmgr", oncrpc.LOCK_MANAGER, 4),
+    "rquotad": Service("rquotad", oncrpc.QUOTA, 1),
+}
+_RPC_LIMIT_S: Final = 5.0
+_COMMAND_LIMIT_S: Final = 10.0
+_HERE: Final = "127.0.0.1"
+#: These services use the exported file systems, so they are silent while those stall.
+_ON_STORAGE: Final = ("nfs", "mountd", "nlockmgr", "rquotad")
+_USUAL: Final = Offer()
+_FAILURES: Final = "failures"
+_STATISTICS: Final = "statistics"
+
+
+DEFAULTS: Final = (
+    Check("portmapper"),
+    Check("status", unhealthy_after=6, restart_every=2),
+    # The kernel's statistics. NFS-Ganesha has no such file.
+    Check(
+        "nfs",
+        unhealthy_after=2,
+        restart_every=10,
+        commands=(("service_stats_cmd", "cat /proc/net/rpc/nfsd"),),
+    ),
+    Check("nlockmgr", unhealthy_after=6, restart_every=2),
+    Check("mountd", unhealthy_after=6, restart_every=2),
+)
+
+
+def wanted(event: Event) -> list[Check]:
+    """The checks of this node, in their order. Raises CheckError about a file that cannot be read."""
+    directory = Path(event.text("CTDB_NFS_CHECKS_DIR", str(event.base / "nfs-checks.d")))
+    return [read(file) for file in check_files(directory)] or list(DEFAULTS)
+
+
+def read(file: Path) -> Check:
+    """Read one check file. Raises CheckError."""
+    try:
+        return read_check(file)
+    except ConfigError as error:
+        raise CheckError(str(error)) from None
+
+
+def run(
+    event: Event,
+    checks: list[Check],
+    restart: Callable[[str], None],
+    directory: Path,
+    *,
+    offer: Offer = _USUAL,
+    wait_for_storage: Callable[[], bool] = lambda: True,
+) -> None:
+    """Check all services that the server offers, then restart those that have failed often enough.
+
+    directory: where failures are counted between events. wait_for_storage: returns True when the exported
+    file systems answer, and False if it cannot tell. Raises ServiceError if a service has failed often enough
+    to make the node unhealthy.
+    """
+    counts = _read(directory / _FAILURES)
+    statistics = _read(directory / _STATISTICS)
+    checks = [check for check in checks if _is_offered(check, offer)]
+
+    def look() -> list[_Result]:
+        with ThreadPoolExecutor(max(1, len(checks))) as pool:
+            return list(pool.map(lambda check: _look(event, check, offer, statistics), checks))
+
+    def may_be_stalled(results: list[_Result]) -> bool:
+        silent = {c.program for c, r in zip(checks, results, strict=True) if r.is_silent and not r.is_busy}
+        return "portmapper" not in silent and not silent.isdisjoint(_ON_STORAGE)
+
+    results = look()
+    if may_be_stalled(results):
+        # Silence is the server's fault only if its storage answers.
+        is_storage_well = wait_for_storage() and not offer.has_remote_storage
+        with waiting(event, lambda: "the NFS server's answer"):
+            results = look()
+            while may_be_stalled(results) and not is_storage_well:
+                results = look()
+    complaint = ""
+    try:
+        for check, result in zip(checks, results, strict=True):
+            name, reason = check.service, result.reason
+            statistics[name] = result.statistics
+            if result.is_busy:
+                event.warnings.append(f"{reason}; it counts as busy, because its statistics have changed")
+                reason = ""
+            counts[name] = int(counts.get(name, 0)) + 1 if reason else 0
+            failures = counts[name]
+            if not reason:
+                continue
+            is_enough = 0 < check.unhealthy_after <= failures
+            times = "1 failure" if failures == 1 else f"{failures} failures in a row"
+            if is_enough and not complaint:
+                complaint = f"{reason} ({times})"
+            elif not is_enough:
+                event.warnings.append(f"{reason} ({times})")
+            if check.restart_every and failures % check.restart_every == 0:
+                event.warnings.append(f"{name} is restarted")
+                _restart(event, check, restart)
+    finally:
+        try:
+            state.write(directory / _FAILURES, counts)
+            state.write(directory / _STATISTICS, statistics)
+        except CheckError as error:
+            event.troubles.append(str(error))
+            # Failures that cannot be counted would never be enough.
+            complaint = complaint or next((r.reason for r in results if r.reason and not r.is_busy), "")
+    if complaint:
+        raise ServiceError(complaint)
+
+
+def forget(directory: Path) -> None:
+    """Set all counts of failures back to 0."""
+    state.forget(directory / _FAILURES)
+    state.forget(directory / _STATISTICS)
+
+
+# -- private -----------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class _Result:
+    """reason: why the check failed, or "" if it did not. is_silent: no answer came in time.
+
+    is_busy: it is silent, but its statistics have changed since the last event.
+    """
+
+    reason: str = ""
+    is_silent: bool = False
+    is_busy: bool = False
+    statistics: str = ""
+
+
+def _is_offered(check: Check, offer: Offer) -> bool:
+    """False for helpers of NFSv3 that this server does without. An administrator's command always runs."""
+    if check.command("check") or check.program in ("nfs", "rquotad"):
+        return True
+    return 3 in offer.versions and (offer.has_lock_manager or check.program not in ("nlockmgr", "status"))
+
+
+def _look(event: Event, check: Check, offer: Offer, before: dict[str, Any]) -> _Result:
+    reason, is_silent = "", False
+    try:
+        with checking(event):
+            if check.command("check"):
+                _shell(event, check.command("check"))
+            else:
+                _ask(event, check, offer)
+    except ServiceError as error:
+        reason, is_silent = str(error), isinstance(error, oncrpc.SilenceError)
+    now = _statistics(event, check)
+    return _Result(reason, is_silent, is_silent and bool(now) and before.get(check.service, now) != now, now)
+
+
+def _ask(event: Event, check: Check, offer: Offer) -> None:
+    """Call procedure 0 of each wanted version over each wanted transport. Raises ServiceError."""
+    service = _PROGRAMS[check.program]
+    versions = (check.versions if check.program != "portmapper" else ()) or (service.version,)
+    if check.program == "nfs":
+        versions = tuple(each for each in versions if each in offer.versions) or offer.versions
+    is_any = check.program == "nfs" and not check.versions
+    is_own = check.program in _ON_STORAGE
+    for family in check.families:
+        is_ipv6 = family.endswith("6")
+        option, default = ("CTDB_RPCINFO_LOCALHOST6", "::1") if is_ipv6 else ("CTDB_RPCINFO_LOCALHOST", _HERE)
+        address = event.text(option, (is_own and offer.address) or default)
+        transport = "tcp" if is_own and not offer.hears_udp else family.removesuffix("6")
+        # A server need not register version 4 with the port mapper, nor serve it by UDP.
+        version_4 = (address, Service("nfs", oncrpc.NFS, 4, offer.port), "tcp")
+        for version in versions:
+            if (check.program, version) == ("nfs", 4):
+                _call(*version_4)
+                continue
+            try:
+                _call(address, replace(service, version=version), transport)
+            except ServiceError as error:
+                if isinstance(error, oncrpc.SilenceError) or not is_any:
+                    raise
+                try:
+                    _call(*version_4)
+                except ServiceError:
+                    raise error from None
+
+
+def _call(address: str, service: Service, transport: str) -> None:
+    """Raise ServiceError unless the service answers. A refusal is an answer."""
+    with suppress(oncrpc.RefusalError):
+        oncrpc.null(address, service, transport, timeout_s=_RPC_LIMIT_S)
+
+
+def _statistics(event: Event, check: Check) -> str:
+    """The output of the check's statistics command; empty if there is none, or if it fails."""
+    if not check.command("stats"):
+        return ""
+    try:
+        return _shell(event, check.command("stats"))
+    except ServiceError:
+        return ""
+
+
+def _restart(event: Event, check: Check, restart: Callable[[str], None]) -> None:
+    try:
+        if not check.command("start"):
+            restart(check.service)
+            return
+        for verb in ("stop", "debug", "start"):
+            if check.command(verb):
+                said = _shell(event, check.command(verb), check=verb == "start")
+                if verb == "debug":
+                    event.warnings.extend(said.splitlines())
+    except ServiceError as error:
+        event.warnings.append(str(error))
+
+
+def _shell(event: Event, line: str, *, check: bool = True) -> str:
+    """Run a command of a check file, which may use the functions of event scripts. Returns its output."""
+    functions = '. "$CTDB_BASE/functions"; ' if (event.base / "functions").exists() else ""
+    return commands.run(
+        ["sh", "-c", functions + line],
+        timeout_s=_COMMAND_LIMIT_S,
+        check=check,
+        environ={"CTDB_BASE": str(event.base)},
+        title=f"sh -c {line}",
+    ).output
+
+
+def _read(file: Path) -> dict[str, Any]:
+    found = state.read(file)
+    return found if isinstance(found, dict) else {}

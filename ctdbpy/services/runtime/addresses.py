@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Which public addresses this node has now, and which processes listen on them, from files of the kernel.
+
+The kernel is asked and not the daemon, because checks need what clients meet at this moment. It takes a
+millisecond, and works the same under Samba's daemon.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+import sys
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.config.parsing.addresses import parse_address
+from ctdbpy.services.runtime import configured
+from ctdbpy.services.runtime.event import Event
+
+_LISTENS: Final = "0A"
+_NET: Final = Path("/proc/net")
+
+
+def public(event: Event) -> list[str]:
+    """The public addresses that this node may have, in the order of the file. Raises ServiceError."""
+    if configured.has_cluster_file(event):
+        return [each.address for each in configured.public_addresses(event)]
+    try:
+        text = (event.base / "public_addresses").read_text(encoding="utf-8-sig", errors="replace")
+    except FileNotFoundError:
+        return []
+    # Comments are left out, and wrong lines, which the daemon has reported.
+    found = (parse_address(line.strip().partition("/")[0]) for line in text.splitlines())
+    return [address for address in found if address is not None]
+
+
+def hosted(event: Event, net: Path = _NET) -> list[str]:
+    """The public addresses on this node's interfaces. Raises ServiceError."""
+    here = local(net)
+    return [address for address in public(event) if address in here]
+
+
+def local(net: Path = _NET) -> set[str]:
+    """Every address of this host, as text."""
+    found = set()
+    # A local address is "|-- 192.0.2.1", with "/32 host LOCAL" in the next line.
+    pairs = re.findall(r"\|-- (\S+)\n\s+/32 host LOCAL", _read(net / "fib_trie"))
+    found.update(pairs)
+    for line in _read(net / "if_inet6").splitlines():
+        found.add(str(ipaddress.IPv6Address(bytes.fromhex(line.split()[0]))))
+    return found
+
+
+def listeners(port: int, net: Path = _NET) -> list[str]:
+    """The addresses with a listener at this TCP port. "0.0.0.0" and "::" mean all addresses of a family."""
+    found: list[str] = []
+    for name in ("tcp", "tcp6"):
+        # One search for the whole file is faster than a loop over lines: a file server has many connections.
+        found += map(
+            _text, re.findall(rf": ([0-9A-F]+):{port:04X} [0-9A-F]+:0000 {_LISTENS} ", _read(net / name))
+        )
+    return found
+
+
+def is_listener(pid: int, net: Path = _NET) -> bool:
+    """Whether a process listens on a TCP port. False if it has ended."""
+    listening = set()
+    for name in ("tcp", "tcp6"):
+        # sl local_address rem_address st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode
+        rows = (line.split() for line in _read(net / name).splitlines())
+        listening |= {f"socket:[{row[9]}]" for row in rows if len(row) > 9 and row[3] == _LISTENS}
+    try:
+        files = os.listdir(f"/proc/{pid}/fd")
+    except OSError:
+        return False
+    return any(_target(f"/proc/{pid}/fd/{file}") in listening for file in files)
+
+
+def _target(link: str) -> str:
+    try:
+        return os.readlink(link)
+    except OSError:
+        return ""  # closed meanwhile
+
+
+def _text(words: str) -> str:
+    """Decode an address of these files: each group of 4 bytes is in the machine's byte order."""
+    raw = b"".join(int(words[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(words), 8))
+    return str(ipaddress.ip_address(raw))
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(encoding="ascii")
+    except FileNotFoundError:
+        return ""  # a kernel without IPv6

@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The rule of all health checks: a check fails only for the service's fault.
+
+    the service is at fault       ServiceError   the event fails, and the node is unhealthy
+    the check itself is at fault  `checking`     a trouble: `ctdbctl status` shows it, the other checks go on
+    there is no answer yet        `waiting`      the check waits until the daemon ends the event
+
+The daemon counts such timeouts, and only MonitorTimeoutCount of them in a row make the node unhealthy. So a
+cluster file system that stalls for a minute moves no address.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.errors import CheckError, CtdbpyError
+from ctdbpy.services.runtime.event import Event
+
+#: Seconds after which a check says what it waits for. All scripts of an event together have 30 s.
+PATIENCE_S: Final = 10
+_WATCH_INTERVAL_S: Final = 1.0
+
+
+@contextmanager
+def checking(event: Event) -> Iterator[None]:
+    """Run one check. An error of the check itself becomes a trouble, and the code after the block runs."""
+    try:
+        yield
+    except CheckError as error:
+        event.troubles.append(str(error))
+    except CtdbpyError:
+        raise
+    except Exception as error:  # A bug in a check says nothing about the service.
+        event.troubles.append(f"cannot finish a check: {type(error).__name__}: {error}")
+
+
+@contextmanager
+def waiting(
+    event: Event,
+    what: Callable[[], str],
+    watch: Callable[[], None] = lambda: None,
+    *,
+    after_s: float = PATIENCE_S,
+) -> Iterator[None]:
+    """Let the block wait without a timeout. Only for the main thread.
+
+    After `after_s` this prints what the block waits for, which the daemon quotes if the event times out. From
+    then on it calls `watch` each second, which ends the wait by raising ServiceError if the service is dead.
+    """
+    is_reported = False
+
+    def wake(_number: int, _frame: object) -> None:
+        nonlocal is_reported
+        watch()
+        if not is_reported:
+            is_reported = True
+            event.announce(f"waiting for {what()}")
+        signal.setitimer(signal.ITIMER_REAL, _WATCH_INTERVAL_S)
+
+    before = signal.signal(signal.SIGALRM, wake)
+    signal.setitimer(signal.ITIMER_REAL, after_s)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)
+
+
+@contextmanager
+def locked(path: Path, *, waits: bool = True) -> Iterator[int]:
+    """Lock a file for the block, and return its descriptor. Raises BlockingIOError unless it `waits`.
+
+    A process that hangs in a file system survives SIGKILL, and keeps the lock. Its successors wait here,
+    where they can be killed, so hanging processes do not pile up.
+    """
+    file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | (0 if waits else fcntl.LOCK_NB))
+        yield file
+    finally:
+        os.close(file)

@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""TCP connections to this node's addresses: ends them, and reports them to the daemon for tickles.
+
+The daemon tells the other nodes about each reported connection. The node that takes the address over then
+sends the client a tickle, which makes it reconnect at once. smbd reports its own connections. Those of other
+services are looked up here.
+"""
+
+from __future__ import annotations
+
+import socket
+
+from ctdbpy.client.connection import Connection as Daemon
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.host.ip import connections
+from ctdbpy.host.ip.connections import RawSender, TcpSocket
+from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.services.runtime import addresses, configured
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.wire.addresses import Connection, SockAddr
+from ctdbpy.wire.controls import Control
+
+
+def kill(address: str) -> None:
+    """End all connections to an address of this host, at both ends. Raises ServiceError."""
+    diag = Netlink(connections.FAMILY)
+    try:
+        sockets = connections.list_sockets(diag, [_raw(address)])
+        if not sockets:
+            return
+        if connections.can_destroy(diag):
+            trouble = connections.destroy(diag, sockets)
+            if trouble is not None:
+                raise trouble
+            return
+        sender = RawSender()
+        try:
+            connections.reset(sender, sockets)
+        finally:
+            sender.close()
+    except OSError as error:
+        raise ServiceError(f"cannot end the connections to '{address}': {error.strerror}") from None
+    finally:
+        diag.close()
+
+
+def update_tickles(event: Event, port: int = 0) -> None:
+    """Make the daemon's list match the present connections to this node's public addresses.
+
+    port: only connections to this port; 0 for all ports. Raises ServiceError.
+    """
+    hosted = addresses.hosted(event)
+    if not hosted:
+        return
+    try:
+        with Daemon(configured.paths(event).socket, timeout_s=10.0) as daemon:
+            known = set()
+            for address in hosted:
+                known.update(daemon.ask(Control.GET_TCP_TICKLE_LIST, SockAddr(address, port)).connections)
+            # In this order: a connection that smbd reports meanwhile must not count as one that has ended.
+            there = _established(hosted, port)
+            for connection in there - known:
+                daemon.ask(Control.TCP_ADD_DELAYED_UPDATE, connection)
+            for connection in known - there:
+                daemon.ask(Control.TCP_REMOVE, connection)
+    except ServiceError:
+        raise
+    except CtdbpyError as error:
+        raise ServiceError(f"cannot tell the daemon {_named(port)}: {error}") from None
+
+
+def clients(address: str, port: int) -> set[str]:
+    """The addresses of clients that are connected to this address and port. Raises ServiceError."""
+    return {each.src.host for each in _established([address], port)}
+
+
+def _established(hosted: list[str], port: int) -> set[Connection]:
+    diag = Netlink(connections.FAMILY)
+    try:
+        sockets = connections.list_sockets(diag, [_raw(address) for address in hosted])
+    except OSError as error:
+        raise ServiceError(f"cannot list {_named(port)}: {error.strerror}") from None
+    finally:
+        diag.close()
+    return {_connection(each) for each in sockets if each.is_established and port in (0, each.port)}
+
+
+def _named(port: int) -> str:
+    return f"the connections at port {port}" if port else "the connections of public addresses"
+
+
+def _connection(each: TcpSocket) -> Connection:
+    return Connection(
+        SockAddr(_text(each.client), each.client_port), SockAddr(_text(each.address), each.port)
+    )
+
+
+def _raw(address: str) -> bytes:
+    return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
+
+
+def _text(address: bytes) -> str:
+    return socket.inet_ntop(socket.AF_INET if len(address) == 4 else socket.AF_INET6, address)

@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Asks the `ctdb` tool about the cluster, which gives the same answers under this daemon and Samba's.
+
+The environment variable CTDB can name another program than `ctdb`, as for upstream's scripts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.runtime import commands
+from ctdbpy.services.runtime.event import Event
+
+#: Less than an event may take, so that the error text names the command that got no answer.
+_LIMIT_S: Final = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class NodeStatus:
+    """A node as the daemon sees it. address: its private one. flags: the tool's names of what is wrong."""
+
+    pnn: int
+    address: str
+    flags: frozenset[str] = frozenset()
+    is_here: bool = False
+
+    def has(self, *flags: str) -> bool:
+        """Whether any of these flags is set."""
+        return not self.flags.isdisjoint(flags)
+
+
+def run(event: Event, *arguments: str, input: str = "", timeout_s: float = _LIMIT_S) -> str:
+    """Run the tool and return its output. Raises ServiceError if it fails."""
+    return commands.run([*_program(event), *arguments], timeout_s=timeout_s, input=input).output
+
+
+def said(event: Event, *arguments: str) -> str:
+    """Run the tool and return its output, even if it fails: some exit statuses report the state of nodes.
+
+    Raises ServiceError if it cannot be run.
+    """
+    return commands.run([*_program(event), *arguments], timeout_s=_LIMIT_S, check=False).output
+
+
+def node_statuses(event: Event) -> list[NodeStatus]:
+    """All nodes except deleted ones, in order. Raises ServiceError."""
+    rows = _rows(said(event, "-X", "nodestatus", "all"))
+    if not rows:
+        raise ServiceError("cannot get the status of the nodes: 'ctdb -X nodestatus all' prints nothing")
+    try:
+        return [
+            NodeStatus(
+                int(row.pop("Node")),
+                row.pop("IP"),
+                frozenset(name for name, value in row.items() if value == "1"),
+                row.get("ThisNode") == "Y",
+            )
+            for row in rows
+        ]
+    except (KeyError, ValueError) as error:
+        raise ServiceError(f"cannot get the status of the nodes: unexpected answer ({error})") from None
+
+
+def hosted_addresses(event: Event) -> dict[str, str]:
+    """The public addresses on this node: address -> interface. Raises ServiceError."""
+    rows = _rows(run(event, "-v", "-X", "ip"))
+    return {row["Public IP"]: row["ActiveInterfaces"] for row in rows if row.get("ActiveInterfaces")}
+
+
+def interfaces(event: Event) -> list[str]:
+    """The interfaces of this node's public addresses. Raises ServiceError."""
+    return sorted(row["Name"] for row in _rows(run(event, "-X", "ifaces")) if row.get("Name"))
+
+
+def tunable(event: Event, name: str) -> int:
+    """A tunable's value. Raises ServiceError."""
+    text = run(event, "getvar", name)
+    value = text.partition("=")[2].strip()
+    if not value.isdecimal():
+        raise ServiceError(f"cannot get tunable {name}: the tool prints '{text.strip()}'")
+    return int(value)
+
+
+def database_names(event: Event) -> list[str]:
+    """The names of the persistent databases. Raises ServiceError."""
+    return [row["Name"] for row in _rows(run(event, "-X", "getdbmap")) if row.get("Persistent") == "1"]
+
+
+def _program(event: Event) -> Sequence[str]:
+    return event.words("CTDB", "ctdb")
+
+
+def _rows(said: str) -> list[dict[str, str]]:
+    """The tool's `|`-separated lines as dictionaries. The first line has the names of the columns."""
+    lines = [line[1:].removesuffix("|").split("|") for line in said.splitlines() if line.startswith("|")]
+    return [dict(zip(lines[0], line, strict=False)) for line in lines[1:]]

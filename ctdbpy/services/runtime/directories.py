@@ -1,0 +1,128 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Looks at directories in a child process, so that a hung file system blocks the child and not the event.
+
+Such a child cannot be killed while the file system hangs. It keeps a file locked, and no other child is
+started until it has ended.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import signal
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.runtime import checks
+
+_LOCK: Final = "directory-check"
+#: With a timeout, this is how long a killed child of an earlier event may take to end.
+_END_LIMIT_S: Final = 0.5
+_PAUSE_S: Final = 0.05
+
+
+def check(what: str, directories: Sequence[str], *, timeout_s: float | None, state: Path) -> None:
+    """Check each directory. Raises ServiceError about the first that is missing or does not answer.
+
+    what: what they are, for the error text ("the iSCSI directory"). state: as for `look`.
+    """
+    try:
+        found = look(directories, reach, state=state, timeout_s=timeout_s)
+    except TimeoutError as error:
+        raise ServiceError(f"cannot reach {what} '{pending(state)}': {error}") from None
+    for directory, each in zip(directories, found, strict=True):
+        if isinstance(each, OSError):
+            raise ServiceError(f"cannot reach {what} '{directory}': {each.strerror}")
+
+
+def reach(directory: str) -> None:
+    """Raise OSError unless this is a directory."""
+    # "/." triggers an automounter, and fails for a plain file.
+    os.stat(f"{directory}/.")
+
+
+def look(
+    directories: Sequence[str], probe: Callable[[str], Any], *, state: Path, timeout_s: float | None = None
+) -> list[Any]:
+    """Call `probe` with each directory in a child. Returns its results, by way of JSON, or its OSErrors.
+
+    state: the service's own directory, for the child's lock. Raises TimeoutError only with `timeout_s`, and
+    CheckError if the child dies.
+    """
+    if not directories:
+        return []
+    until_s = time.monotonic() + _END_LIMIT_S
+    while True:
+        try:
+            with checks.locked(state / _LOCK, waits=timeout_s is None) as lock:
+                return _ask_child(directories, probe, lock, timeout_s)
+        except BlockingIOError:
+            if time.monotonic() >= until_s:
+                raise TimeoutError("its file system still hangs") from None
+        # Poll, because waiting for the lock itself has no timeout.
+        select.select([], [], [], _PAUSE_S)
+
+
+def pending(state: Path) -> str:
+    """The directory at which the latest child looks, or hangs."""
+    try:
+        return os.fsdecode((state / _LOCK).read_bytes().partition(b"\0")[0])
+    except OSError:
+        return ""
+
+
+def _ask_child(
+    directories: Sequence[str], probe: Callable[[str], Any], lock: int, timeout_s: float | None
+) -> list[Any]:
+    deadline_s = time.monotonic() + (timeout_s or 0)
+    read, write = os.pipe()
+    child = os.fork()
+    if child == 0:
+        _be_child(directories, probe, lock, write)
+    os.close(write)
+    said = b""
+    try:
+        while True:
+            left_s = None if timeout_s is None else max(0.0, deadline_s - time.monotonic())
+            if not select.select([read], [], [], left_s)[0]:
+                raise TimeoutError(f"no answer within {timeout_s:g} s")
+            if not (more := os.read(read, 1 << 16)):
+                break
+            said += more
+    except BaseException:
+        # If the child hangs, it ends when the file system answers, and init collects it.
+        os.kill(child, signal.SIGKILL)
+        raise
+    finally:
+        os.close(read)
+    if os.waitpid(child, 0)[1] != 0:
+        raise CheckError("cannot check directories: the process that looked at them has failed or was killed")
+    return [OSError(number, os.strerror(number)) if number else found for number, found in json.loads(said)]
+
+
+def _be_child(directories: Sequence[str], probe: Callable[[str], Any], lock: int, write: int) -> NoReturn:
+    status = 1
+    try:
+        # Close the event's output and its locks. Otherwise the daemon and the next event would wait for this
+        # child after the script's end.
+        for file in set(map(int, os.listdir("/proc/self/fd"))) - {lock, write}:
+            with suppress(OSError):
+                os.close(file)
+        found: list[tuple[int | None, Any]] = []
+        for directory in directories:
+            with suppress(OSError):  # The node's own disk may be full.
+                os.pwrite(lock, os.fsencode(directory) + b"\0", 0)
+            try:
+                found.append((0, probe(directory)))
+            except OSError as error:
+                found.append((error.errno, None))
+        with open(write, "w", encoding="ascii") as pipe:
+            json.dump(found, pipe)
+        status = 0
+    finally:
+        os._exit(status)

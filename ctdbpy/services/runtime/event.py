@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The event that a service handles, and the table of services."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.config.parsing.quantities import truth
+from ctdbpy.config.parsing.values import Invalid
+from ctdbpy.errors import CheckError
+
+#: Name of a service -> its module, which has `run(event: Event) -> None` and raises ServiceError.
+SERVICES: Final[dict[str, str]] = {
+    "backup": "ctdbpy.services.system.backup",
+    "database": "ctdbpy.services.system.database",
+    "continuous": "ctdbpy.services.smb.continuous",
+    "dcerpcd": "ctdbpy.services.smb.dcerpcd",
+    "functions": "ctdbpy.services.functions",
+    "iscsi": "ctdbpy.services.iscsi.events",
+    "lvs": "ctdbpy.services.network.lvs",
+    "multipath": "ctdbpy.services.storage.multipath",
+    "natgw": "ctdbpy.services.network.natgw",
+    "netbios": "ctdbpy.services.smb.nmbd",
+    "nfs": "ctdbpy.services.nfs.events",
+    "nlm": "ctdbpy.services.nfs.locking.nlm",
+    "policy_routing": "ctdbpy.services.network.policy_routing",
+    "reclock": "ctdbpy.services.storage.reclock",
+    "samba": "ctdbpy.services.smb.smbd",
+    "statd": "ctdbpy.services.nfs.locking.statd_callout",
+    "system": "ctdbpy.services.system.resources",
+    "winbind": "ctdbpy.services.domain.winbind",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """One event, with the options that the script has loaded into its environment.
+
+    name: such as "monitor". arguments: those that upstream passes with this event. base: /etc/ctdb.
+    state: the services' own directory. `00.ctdb` empties it when the daemon starts, except `lasting`.
+    warnings: lines for the log that do not make the event fail.
+    troubles: the same, and after a `monitor` event `ctdbctl status` shows them.
+    answers: output for other callers than the daemon, such as the `ctdb` tool.
+    announce: prints a line at once, because the event may be killed before its end.
+    """
+
+    name: str
+    arguments: tuple[str, ...]
+    base: Path
+    state: Path
+    environ: Mapping[str, str] = field(repr=False)
+    warnings: list[str] = field(default_factory=list)
+    troubles: list[str] = field(default_factory=list)
+    answers: list[str] = field(default_factory=list)
+    announce: Callable[[str], None] = field(default=lambda _line: None, repr=False)
+
+    @classmethod
+    def from_environment(cls, name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> Event:
+        """The event of a script that was started with this environment."""
+        return cls(
+            name,
+            tuple(arguments),
+            Path(environ.get("CTDB_BASE", "/etc/ctdb")),
+            Path(environ.get("CTDB_SCRIPT_VARDIR", "/var/lib/ctdb/scripts")),
+            environ,
+        )
+
+    def keep(self, service: str) -> Path:
+        """The directory where a service keeps files for its next events. It is created if needed."""
+        directory = self.state / service
+        directory.mkdir(parents=True, exist_ok=True)
+        return directory
+
+    # -- options: a wrong value gives one line that names the option ------------------------------------
+
+    def text(self, option: str, default: str = "") -> str:
+        """An option's value; one that is empty counts as not set."""
+        return self.environ.get(option, "") or default
+
+    def words(self, option: str, default: str = "") -> tuple[str, ...]:
+        """An option's value, split at blanks."""
+        return tuple(self.text(option, default).split())
+
+    def flag(self, option: str, *, default: bool) -> bool:
+        """An option that is yes or no. Raises ServiceError."""
+        value = self.environ.get(option, "")
+        if not value:
+            return default
+        try:
+            return truth(value)
+        except Invalid:
+            raise self.misuse(option, "it must be 'yes' or 'no'") from None
+
+    def number(self, option: str, default: int, *, least: int = 0, most: int | None = None) -> int:
+        """An option that is a whole number from `least` to `most`. Raises ServiceError."""
+        value = self.text(option)
+        if not value:
+            return default
+        bounds = f"from {least}" + ("" if most is None else f" to {most}")
+        try:
+            number = int(value)
+        except ValueError:
+            raise self.misuse(option, f"it must be a whole number {bounds}") from None
+        if number < least or (most is not None and number > most):
+            raise self.misuse(option, f"it must be {bounds}")
+        return number
+
+    def misuse(self, option: str, rule: str) -> CheckError:
+        """The error about a wrong value of an option."""
+        value = self.environ.get(option, "")
+        return CheckError(f"cannot use {option}='{value}' of '{self.base}/script.options': {rule}")

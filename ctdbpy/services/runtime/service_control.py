@@ -1,0 +1,352 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Starts and stops daemons: through systemd where it runs, else by plain commands (containers, the lab).
+
+Administrators can choose with CTDB_SERVICE_MANAGER ("systemd" or "commands").
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import select
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.runtime import addresses, commands
+from ctdbpy.services.runtime.event import Event
+
+#: This directory exists only if systemd is the init process.
+_SYSTEMD: Final = Path("/run/systemd/system")
+_UNIT_DIRECTORIES: Final = (
+    "/etc/systemd/system",
+    "/run/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+)
+#: Less than EventScriptTimeout (30 s), so that the event ends with our error text.
+_COMMAND_LIMIT_S: Final = 25.0
+_LISTEN_LIMIT_S: Final = 12.0
+_LOOK_PAUSE_S: Final = 0.05
+_END_LIMIT_S: Final = 10.0
+_KILL_LIMIT_S: Final = 3.0
+_TURN_LIMIT_S: Final = 2.0
+_SHOW_LIMIT_S: Final = 3.0
+#: How long systemd may take to notice that a process has ended.
+_REAP_LIMIT_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Daemon:
+    """A daemon program: its systemd unit, and how to start and find it without systemd.
+
+    units: possible names of the unit; the first one that is installed is used. command: starts it in the
+    background. process: the name of its processes. pid_file: where it writes its main process id. listens: it
+    counts as started only when it listens on a TCP port, as with its unit; the command returns long before.
+    """
+
+    units: tuple[str, ...]
+    command: tuple[str, ...]
+    process: str
+    pid_file: Path | None = None
+    listens: bool = False
+
+
+def start(event: Event, daemon: Daemon) -> None:
+    """Start the daemon. Under systemd this does nothing if it runs already. Raises ServiceError."""
+    if is_systemd(event):
+        _systemctl("start", daemon)
+        return
+    with _turn(event, daemon):
+        _start(daemon)
+
+
+def stop(event: Event, daemon: Daemon) -> None:
+    """Stop the daemon and all its processes, by SIGKILL if needed.
+
+    Does nothing if none runs. Raises ServiceError.
+    """
+    _end_supervision(event, daemon)
+    if is_systemd(event):
+        _stop_unit(daemon)
+        return
+    # Does not wait for `_turn`: a start that hangs must not delay the stop.
+    _stop(daemon)
+
+
+def restart(event: Event, daemon: Daemon) -> None:
+    """Stop the daemon if it runs, and start it. Raises ServiceError."""
+    _end_supervision(event, daemon)
+    if is_systemd(event):
+        _stop_unit(daemon)
+        _systemctl("start", daemon)
+        return
+    with _turn(event, daemon):
+        _stop(daemon)
+        _start(daemon)
+
+
+def reload(event: Event, daemon: Daemon) -> None:
+    """Make the daemon read its configuration again. Raises ServiceError, also if it does not run."""
+    if is_systemd(event):
+        _systemctl("reload", daemon)
+        return
+    pid = main_process(daemon)
+    if pid is None:
+        raise ServiceError(f"cannot reload '{daemon.process}': it does not run")
+    os.kill(pid, signal.SIGHUP)
+
+
+def is_running(event: Event, daemon: Daemon) -> bool:
+    """Whether the daemon runs, according to systemd or to its processes. It may hang nevertheless."""
+    if is_systemd(event):
+        asked = commands.run(
+            ["systemctl", "is-active", "--quiet", _unit(daemon)], timeout_s=_COMMAND_LIMIT_S, check=False
+        )
+        return asked.status == 0
+    return bool(processes(daemon))
+
+
+def check_not_stopped(daemon: Daemon) -> None:
+    """Raise ServiceError if a signal has stopped the daemon: then it is of no use to wait for its answer."""
+    pid = main_process(daemon)
+    with suppress(OSError):  # It has ended meanwhile.
+        if pid is not None and _status(pid)[0] == "T":
+            raise ServiceError(f"cannot use {daemon.process}: a signal has stopped its process {pid}")
+
+
+def processes(daemon: Daemon) -> list[int]:
+    """The ids of the daemon's processes, without those of other containers on this machine."""
+    own = os.readlink("/proc/self/ns/pid")
+    found = []
+    for entry in os.listdir("/proc"):
+        if not entry.isdigit():
+            continue
+        try:
+            if _is_of(entry, daemon.process) and os.readlink(f"/proc/{entry}/ns/pid") == own:
+                found.append(int(entry))
+        except OSError:
+            pass  # The process has ended, or this user may not look at it.
+    return found
+
+
+def main_process(daemon: Daemon) -> int | None:
+    """The process in its pid file, or else one whose parent is not a process of the daemon.
+
+    None if none runs.
+    """
+    running = processes(daemon)
+    if (noted := _read_pid_file(daemon)) in running:
+        return noted
+    return next((pid for pid in running if _parent(pid) not in running), None)
+
+
+def reported_pid(event: Event, daemon: Daemon) -> int | None:
+    """The main process according to systemd or the pid file, None if that has ended. Raises ServiceError.
+
+    Unlike `main_process`, this is never a child that has outlived its parent.
+    """
+    pid = int(_properties(daemon).get("MainPID", 0)) if is_systemd(event) else _read_pid_file(daemon)
+    with suppress(OSError):
+        if _is_of(str(pid), daemon.process):
+            return pid
+    return None
+
+
+def has_crashed(event: Event, daemon: Daemon) -> bool:
+    """Whether the main process has ended although it was not asked to. Raises ServiceError."""
+    if not is_systemd(event):
+        # A daemon that ends in order deletes its pid file.
+        return _read_pid_file(daemon) != 0 and reported_pid(event, daemon) is None
+    until_s = time.monotonic() + _REAP_LIMIT_S
+    while (unit := _properties(daemon)).get("MainPID") != "0":
+        if reported_pid(event, daemon) is not None or time.monotonic() >= until_s:
+            return False
+        select.select([], [], [], _LOOK_PAUSE_S)
+    # A unit also fails if its process crashes or is killed during `systemctl stop`.
+    was_stopping = int(unit["ActiveExitTimestampMonotonic"]) < int(unit["ExecMainExitTimestampMonotonic"])
+    return unit["Result"] in ("oom-kill", "watchdog") or (unit["Result"] != "success" and not was_stopping)
+
+
+def start_ticks(pid: int) -> int:
+    """When a process started, in clock ticks since the boot. Raises OSError."""
+    return int(_status(pid)[19])
+
+
+def has_unit(daemon: Daemon) -> bool:
+    """Whether one of its systemd units is installed."""
+    return _is_installed(_unit(daemon))
+
+
+def supervision_file(event: Event, daemon: Daemon) -> Path:
+    """The note of supervisor.py about a daemon. Without it the daemon is not restarted."""
+    return event.state / "supervised" / daemon.process
+
+
+def is_systemd(event: Event) -> bool:
+    """Whether systemd manages daemons here. Raises ServiceError if the option has a wrong value."""
+    chosen = event.text("CTDB_SERVICE_MANAGER")
+    if chosen not in ("", "systemd", "commands"):
+        raise event.misuse("CTDB_SERVICE_MANAGER", "it must be 'systemd' or 'commands'")
+    return chosen == "systemd" or (not chosen and _SYSTEMD.is_dir())
+
+
+@contextmanager
+def _turn(event: Event, daemon: Daemon) -> Iterator[None]:
+    """Allow one start of a daemon at a time.
+
+    An event that timed out may still run when the next one begins. Without this lock it could stop the daemon
+    that the newer event has started, and then be killed before it starts the daemon again.
+    """
+    # In the directory that survives a restart of our daemon: the older event may belong to an earlier one.
+    with (event.keep("lasting") / f"{daemon.process}.start").open("a") as file:
+        until_s = time.monotonic() + _TURN_LIMIT_S
+        while True:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                break
+            except BlockingIOError:
+                if time.monotonic() >= until_s:
+                    raise ServiceError(
+                        f"cannot start '{daemon.process}': an earlier event that hangs is about to start it"
+                    ) from None
+            # Poll, because waiting for the lock itself has no time limit.
+            select.select([], [], [], _LOOK_PAUSE_S)
+        yield
+
+
+def _end_supervision(event: Event, daemon: Daemon) -> None:
+    """Keep the supervisor from taking our own SIGKILL for a crash."""
+    with suppress(OSError):
+        supervision_file(event, daemon).unlink()
+
+
+def _start(daemon: Daemon) -> None:
+    commands.run(daemon.command, timeout_s=_COMMAND_LIMIT_S)
+    if daemon.listens:
+        _wait_listening(daemon)
+
+
+def _stop(daemon: Daemon) -> None:
+    _end(processes(daemon), signal.SIGTERM, _END_LIMIT_S)
+    left = _end(processes(daemon), signal.SIGKILL, _KILL_LIMIT_S)
+    if left:
+        raise ServiceError(
+            f"cannot stop '{daemon.process}': process {left[0]} survived SIGKILL for {_KILL_LIMIT_S:g} s"
+        )
+
+
+def _wait_listening(daemon: Daemon) -> None:
+    """Wait until one of its processes listens. Raises ServiceError if all have ended, or if time is up."""
+    until_s = time.monotonic() + _LISTEN_LIMIT_S
+    while True:
+        running = processes(daemon)
+        if not running:
+            raise ServiceError(f"cannot start '{daemon.process}': it ended at once; its own log says why")
+        if any(addresses.is_listener(pid) for pid in running):
+            return
+        if time.monotonic() >= until_s:
+            raise ServiceError(
+                f"cannot start '{daemon.process}': process {running[0]} listens on no TCP port after "
+                f"{_LISTEN_LIMIT_S:g} s; its own log says what it waits for"
+            )
+        # Poll, because the kernel does not report when another process begins to listen.
+        select.select([], [], [], _LOOK_PAUSE_S)
+
+
+def _stop_unit(daemon: Daemon) -> None:
+    """systemd gives a daemon that hangs 90 s to end, which is longer than an event may take."""
+    unit = _unit(daemon)
+    try:
+        commands.run(["systemctl", "stop", unit], timeout_s=_END_LIMIT_S)
+    except ServiceError:
+        commands.run(["systemctl", "kill", "--signal=KILL", unit], timeout_s=_KILL_LIMIT_S, check=False)
+        commands.run(["systemctl", "stop", unit], timeout_s=_END_LIMIT_S)
+
+
+def _systemctl(verb: str, daemon: Daemon) -> None:
+    commands.run(["systemctl", verb, _unit(daemon)], timeout_s=_COMMAND_LIMIT_S)
+
+
+def _properties(daemon: Daemon) -> dict[str, str]:
+    names = "MainPID,Result,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic"
+    shown = commands.run(["systemctl", "show", f"--property={names}", _unit(daemon)], timeout_s=_SHOW_LIMIT_S)
+    return dict(line.partition("=")[::2] for line in shown.output.splitlines())
+
+
+def _read_pid_file(daemon: Daemon) -> int:
+    """The number in the daemon's pid file, or 0."""
+    try:
+        return int(daemon.pid_file.read_text(encoding="ascii")) if daemon.pid_file else 0
+    except (OSError, ValueError):
+        return 0
+
+
+def _unit(daemon: Daemon) -> str:
+    """The first of its unit names that is installed.
+
+    If none is, the first one, so that systemd reports it.
+    """
+    return next(filter(_is_installed, daemon.units), daemon.units[0])
+
+
+def _is_installed(unit: str) -> bool:
+    return any(os.path.exists(f"{directory}/{unit}.service") for directory in _UNIT_DIRECTORIES)
+
+
+def _is_of(pid: str, name: str) -> bool:
+    """Whether a process is alive and has this name, either of its program or of the script that it runs."""
+    with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
+        before, _, after = file.read().rpartition(")")
+    if after.split(maxsplit=1)[0] in "ZX":
+        return False
+    # The kernel stores only 15 bytes of the name.
+    if before.partition("(")[2] == name[:15]:
+        return True
+    program = os.readlink(f"/proc/{pid}/exe").removesuffix(" (deleted)")
+    return os.path.basename(program) == name
+
+
+def _parent(pid: int) -> int:
+    try:
+        return int(_status(pid)[1])
+    except FileNotFoundError:
+        return 0
+
+
+def _status(pid: int) -> list[str]:
+    """The fields of /proc/PID/stat from the state on."""
+    with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
+        return file.read().rpartition(")")[2].split()
+
+
+def _end(pids: list[int], number: signal.Signals, limit_s: float) -> list[int]:
+    """Send a signal to processes and wait until they have ended. Returns those that have not."""
+    deadline_s = time.monotonic() + limit_s
+    poll = select.poll()
+    waiting: dict[int, int] = {}
+    try:
+        for pid in pids:
+            try:
+                handle = os.pidfd_open(pid)
+            except ProcessLookupError:
+                continue
+            waiting[handle] = pid
+            # Register first: if the process has ended meanwhile, its descriptor is readable at once.
+            poll.register(handle, select.POLLIN)
+            with suppress(ProcessLookupError):
+                signal.pidfd_send_signal(handle, number)
+        alive = dict(waiting)
+        while alive and (left_s := deadline_s - time.monotonic()) > 0:
+            for handle, _ in poll.poll(left_s * 1000):
+                poll.unregister(handle)
+                del alive[handle]
+    finally:
+        for handle in waiting:
+            os.close(handle)
+    return list(alive.values())

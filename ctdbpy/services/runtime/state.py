@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Small JSON files in which scripts keep state between events. Each is written as a whole or not at all."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import Any, Final
+
+from ctdbpy.errors import CheckError
+from ctdbpy.host.files.atomic import put_in_place
+from ctdbpy.services.runtime.event import Event
+
+#: 00.ctdb keeps this directory when the daemon starts, and deletes all other state.
+LASTING: Final = "lasting"
+
+
+def read(path: Path) -> Any:
+    """The value in a file; None if there is no file, or if it cannot be read."""
+    try:
+        return json.loads(path.read_text(encoding="utf-8"))
+    except (OSError, ValueError):
+        return None
+
+
+def write(path: Path, value: object) -> None:
+    """Write a value to a file. Raises CheckError."""
+    new = path.with_name(f"{path.name}.{os.getpid()}")
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        new.write_text(json.dumps(value), encoding="utf-8")
+        if path.parent.name == LASTING:
+            put_in_place(new, path)
+        else:
+            # No fsync needed: after a power failure 00.ctdb deletes these files anyway.
+            new.rename(path)
+    except OSError as error:
+        raise CheckError(f"cannot write '{path}': {error.strerror}") from None
+
+
+def forget(path: Path) -> None:
+    """Delete a file, if it exists."""
+    path.unlink(missing_ok=True)
+
+
+def lasting(event: Event, name: str) -> Path:
+    """The path of a file that survives a restart of the daemon."""
+    return event.state / LASTING / name

@@ -1,0 +1,290 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Restarts a service that has crashed, so that its addresses need not move.
+
+Each `monitor` event makes sure that a process (exit_watch.py) holds a pidfd of the service's main process.
+When that ends, the service's script runs with the event ENDED: it restarts the service, and asks the daemon
+for a `monitor` event. Only `monitor` decides on health. It waits for a restart that is under way, and makes
+up for one that was left out, for example while the node was stopped.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from ctdbpy.errors import CheckError, ClientError, ServiceError
+from ctdbpy.services.runtime import addresses, checks, commands, configured, service_control, state
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.service_control import Daemon
+
+if TYPE_CHECKING:
+    from ctdbpy.client.connection import Connection
+
+#: The event after the end of a service's main process. No daemon sends it.
+ENDED: Final = "service-ended"
+_OPTION: Final = "CTDB_SERVICE_RESTARTS"
+_RESTARTS: Final = 3
+#: Restarts count for this long.
+_WINDOW_S: Final = 600
+_READY_TIMEOUT_S: Final = 12.0
+_READY_INTERVAL_S: Final = 0.05
+_DAEMON_TIMEOUT_S: Final = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Supervised:
+    """A service to restart. All functions may raise ServiceError.
+
+    script: its event script. start: starts it, and does not end children that may still serve clients.
+    check_ready: raises while a new process does not serve yet. replaced: called once for each new process.
+    """
+
+    script: str
+    daemon: Daemon
+    start: Callable[[], None]
+    check_ready: Callable[[], object] = lambda: None
+    replaced: Callable[[], None] = lambda: None
+
+
+@dataclass(frozen=True, slots=True)
+class _Note:
+    """What is known about a service that has run, and that no script has stopped since.
+
+    process, watcher: as from `_identify`. failure: why it does not run after a crash.
+    is_abandoned: it has used up its restarts.
+    """
+
+    process: str
+    watcher: str = ""
+    options: dict[str, str] = field(default_factory=dict)
+    failure: str = ""
+    is_abandoned: bool = False
+
+
+def monitor(event: Event, service: Supervised, check: Callable[[], None]) -> None:
+    """Run a health check, after a restart if the service has crashed. Raises ServiceError."""
+    failure = _supervise(event, service)
+    restarts = _restarts(event, service)
+    fault = _fault(check)
+    if not failure:
+        # The service may have crashed during the check, or the check may have started it.
+        failure = _supervise(event, service)
+        if fault and set(_restarts(event, service)) - set(restarts):
+            fault = _fault(check)
+    if count := len(_restarts(event, service)):
+        name = service.daemon.process
+        event.warnings.append(f"{name} has crashed; restarts in the last {_WINDOW_S // 60} minutes: {count}")
+    if fault or failure:
+        raise ServiceError("; ".join(filter(None, (fault, failure))))
+
+
+def handle_end(event: Event, service: Supervised) -> None:
+    """Handle ENDED. Raises ClientError.
+
+    A service that was stopped on purpose gets no early check: an administrator or a package's upgrade may be
+    about to start it again, and the check would move its addresses.
+    """
+    from ctdbpy.wire.controls import Control
+
+    restarts = _restarts(event, service)
+    if _supervise(event, service) or set(_restarts(event, service)) - set(restarts):
+        with _connect(event) as daemon:
+            daemon.control(Control.CHECK_HEALTH)
+
+
+def _fault(check: Callable[[], object]) -> str:
+    try:
+        check()
+    except CheckError:
+        raise
+    except ServiceError as error:
+        return str(error)
+    return ""
+
+
+# -- restarting --------------------------------------------------------------------------------
+
+
+def _supervise(event: Event, service: Supervised) -> str:
+    """Have the service running and watched. Returns why it does not run after a crash, or ""."""
+    path = service_control.supervision_file(event, service.daemon)
+    failure = ""
+    with checks.checking(event):
+        if not configured.paths(event).socket.exists():
+            return ""
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with checks.locked(Path(f"{path}.lock")):
+            try:
+                failure = _reconcile(event, service, path)
+            except (ClientError, ServiceError) as error:
+                raise CheckError(f"cannot supervise {service.daemon.process}: {error}") from None
+    return failure
+
+
+def _reconcile(event: Event, service: Supervised, path: Path) -> str:
+    note = None
+    with suppress(TypeError):  # There is no note, or one of another release.
+        note = _Note(**state.read(path))
+    if note is not None and _is_alive(note.process):
+        _watch(event, service, note)
+        return ""
+    pid = service_control.reported_pid(event, service.daemon)
+    if note is not None and pid is not None:
+        _fault(lambda: _wait_ready(event, service))
+    elif note is not None and _needs_restart(event, service, note):
+        note = _restart(event, service, note)
+        state.write(path, asdict(note))
+        pid = service_control.reported_pid(event, service.daemon)
+    if pid is None:
+        return note.failure if note else ""
+    _watch(event, service, _Note(_identify(pid)))
+    if note is not None:
+        service.replaced()
+    return ""
+
+
+def _needs_restart(event: Event, service: Supervised, note: _Note) -> bool:
+    if note.is_abandoned:
+        return False
+    if note.failure:
+        # Do not repeat a start that hangs: the failover would wait for it again.
+        return not service_control.processes(service.daemon) and _is_active(event)
+    return service_control.has_crashed(event, service.daemon) and _is_active(event)
+
+
+def _restart(event: Event, service: Supervised, note: _Note) -> _Note:
+    """Start the service if it has restarts left. Returns the note for the case that it does not run then."""
+    name, restarts = service.daemon.process, _restarts(event, service)
+    limit = event.number(_OPTION, _RESTARTS)
+    if len(restarts) >= limit:
+        reason = note.failure or f"{name} has crashed"
+        failure = f"{reason}; no restart is left ({_OPTION}={limit}): fix the cause, and start it"
+        return replace(note, failure=failure, is_abandoned=True)
+    # Count first, because a `monitor` event can be cancelled at any time.
+    state.write(_restarts_file(event, service), [*restarts, time.monotonic()])
+    reason = "it has ended again"
+    try:
+        service.start()
+        _wait_ready(event, service)
+    except ServiceError as error:
+        reason = str(error)
+    if _is_shut_down(event):
+        # The event `shutdown` does not wait for this start, and may have found nothing to stop.
+        service_control.stop(event, service.daemon)
+    return replace(note, failure=f"{name} has crashed, and its restart failed: {reason}")
+
+
+def _wait_ready(event: Event, service: Supervised) -> None:
+    """Wait until a new process serves. Raises ServiceError if it ends, or if time is up."""
+    daemon, deadline_s = service.daemon, time.monotonic() + _READY_TIMEOUT_S
+    while service_control.processes(daemon):
+        pid = service_control.reported_pid(event, daemon)
+        if pid and (not daemon.listens or addresses.is_listener(pid)) and not _fault(service.check_ready):
+            return
+        if time.monotonic() >= deadline_s:
+            raise ServiceError(f"it does not serve after {_READY_TIMEOUT_S:g} s")
+        # Poll, because only systemd is told when a service is ready, and not by every service.
+        select.select([], [], [], _READY_INTERVAL_S)
+    raise ServiceError("it ended at once; its own log says why")
+
+
+def _restarts(event: Event, service: Supervised) -> list[float]:
+    """The times of the restarts that still count."""
+    times_s = state.read(_restarts_file(event, service)) or ()
+    return [each for each in times_s if 0 <= time.monotonic() - each < _WINDOW_S]
+
+
+def _restarts_file(event: Event, service: Supervised) -> Path:
+    return Path(f"{service_control.supervision_file(event, service.daemon)}.restarts")
+
+
+# -- watching ----------------------------------------------------------------------------------
+
+
+def _watch(event: Event, service: Supervised, note: _Note) -> None:
+    """Start a watcher unless one runs, and note the current options for it."""
+    path = service_control.supervision_file(event, service.daemon)
+    options = {name: value for name, value in event.environ.items() if name.startswith("CTDB_")}
+    if options != note.options or not note.watcher:
+        note = replace(note, options=options)
+        state.write(path, asdict(note))
+    if _is_alive(note.watcher) or (pidfd := _open(note.process)) is None:
+        return
+    try:
+        program = Path(__file__).with_name("exit_watch.py")
+        script = event.base / "events" / "legacy" / f"{service.script}.script"
+        words = (program, pidfd, configured.paths(event).socket, path, script, ENDED)
+        pid = commands.leave_running([sys.executable, "-I", "-S", *map(str, words)], pass_fds=[pidfd])
+    finally:
+        os.close(pidfd)
+    state.write(path, asdict(replace(note, watcher=_identify(pid))))
+
+
+def _identify(pid: int) -> str:
+    """A process's id and start time, which no later process has both. Empty if there is no such process."""
+    try:
+        return f"{pid} {service_control.start_ticks(pid)}"
+    except OSError:
+        return ""
+
+
+def _open(process: str) -> int | None:
+    """A pidfd of a process from `_identify`, or None if it is gone."""
+    pid = int(process.partition(" ")[0] or 0)
+    if not process or _identify(pid) != process:
+        return None
+    with suppress(ProcessLookupError):
+        pidfd = os.pidfd_open(pid)
+        if _identify(pid) == process:
+            return pidfd
+        os.close(pidfd)
+    return None
+
+
+def _is_alive(process: str) -> bool:
+    """True until the process's last thread has ended. So long it keeps its ports and locks."""
+    pidfd = _open(process)
+    if pidfd is None:
+        return False
+    try:
+        return not select.select([pidfd], [], [], 0)[0]
+    finally:
+        os.close(pidfd)
+
+
+# -- the daemon: its client is imported late, because an ordinary `monitor` event does not need it ------
+
+
+def _connect(event: Event) -> Connection:
+    from ctdbpy.client.connection import Connection
+
+    return Connection(configured.paths(event).socket, timeout_s=_DAEMON_TIMEOUT_S)
+
+
+def _is_active(event: Event) -> bool:
+    """Whether the node runs, and is neither stopped nor banned. Otherwise Samba would refuse to start."""
+    from ctdbpy.wire.constants import NodeFlag, RunState
+    from ctdbpy.wire.controls import Control
+
+    with _connect(event) as daemon:
+        own = next(node for node in daemon.ask(Control.GET_NODEMAP).nodes if node.pnn == daemon.pnn)
+        return daemon.ask(Control.GET_RUNSTATE) == RunState.RUNNING and not own.flags & NodeFlag.INACTIVE
+
+
+def _is_shut_down(event: Event) -> bool:
+    from ctdbpy.client.connection import NoDaemon
+    from ctdbpy.wire.constants import RunState
+    from ctdbpy.wire.controls import Control
+
+    try:
+        with _connect(event) as daemon:
+            return bool(daemon.ask(Control.GET_RUNSTATE) == RunState.SHUTDOWN)
+    except NoDaemon:
+        return True

@@ -1,0 +1,204 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Continuously available SMB shares: the settings that they need on one node, and a check of them.
+
+`ctdbctl` runs 50.samba with these events, and no daemon sends them:
+
+    check                     print what is wrong with such shares
+    continuous try SHARE      print the kind of handles that the share can have, or fail with the reason
+    continuous on|off SHARE   the same, and change the settings
+
+Source: docs/transparent-failover.md.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.runtime import commands
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.smb import dcerpcd, smbd
+from ctdbpy.services.smb.smb_conf import KeptConfiguration, SambaConfiguration
+
+_CONTINUOUS: Final = "continuous availability"
+_PERSISTENT: Final = "persistent handles"
+#: smbd grants no durable or persistent handle on a share whose state the kernel has, too.
+_DURABLE_SHARE: Final = {
+    "durable handles": "yes",
+    "kernel oplocks": "no",
+    "kernel share modes": "no",
+    "posix locking": "no",
+}
+_GLOBAL: Final = {_PERSISTENT: "yes", "rpc start on demand helpers": "no"}
+#: smb.conf includes this file last, so its settings win.
+_FILE: Final = "ctdbpy-continuous.conf"
+_TIMEOUT_S: Final = 20
+
+_Sections = Mapping[str, Mapping[str, str]]
+
+
+def run(event: Event) -> None:
+    """Handle an event. Raises ServiceError with what is wrong."""
+    if event.name == "check":
+        # Without the daemon, testparm cannot read the registry. `monitor` reports its other errors.
+        with suppress(CheckError):
+            event.answers.extend(_complaints(event, _read(event)))
+        return
+    configuration = _read(event)
+    action, name = event.arguments
+    share = _find(configuration, name)
+    is_persistent = _PERSISTENT in configuration.sections["global"]
+    if action == "off":
+        _apply(event, configuration, {share: {_CONTINUOUS: "no"}} if is_persistent else {})
+    elif conflict := _nfs_conflict(event, configuration, share):
+        raise ServiceError(conflict)
+    elif not is_persistent and configuration.value(share, "oplocks") == "no":
+        raise ServiceError("with 'oplocks = no', smbd grants no durable handles")
+    elif action == "on" and is_persistent:
+        _apply(event, configuration, {"global": _GLOBAL, share: _DURABLE_SHARE | {_CONTINUOUS: "yes"}})
+    elif action == "on":
+        _apply(event, configuration, {share: _DURABLE_SHARE})
+    event.answers.append("persistent" if is_persistent else "durable")
+
+
+def _read(event: Event) -> SambaConfiguration:
+    return KeptConfiguration(event.keep("samba")).read()
+
+
+def _find(configuration: SambaConfiguration, name: str) -> str:
+    if name.casefold() in ("homes", "printers"):
+        raise ServiceError(f"[{name}] stands for many shares; give an ordinary one")
+    for share in configuration.sections.keys() - {"global"}:
+        if share.casefold() == name.casefold():
+            return share
+    raise ServiceError(f"Samba has no share {name!r}")
+
+
+# -- checking ----------------------------------------------------------------------------------
+
+
+def _complaints(event: Event, configuration: SambaConfiguration) -> Iterator[str]:
+    if _PERSISTENT not in configuration.sections["global"]:
+        said = commands.run(["testparm", "-s"], timeout_s=_TIMEOUT_S).complaints
+        if re.search("continuous *availability|persistent *handles", said, re.IGNORECASE):
+            yield "this Samba ignores the settings for persistent handles: they need Samba 4.25"
+    for share in configuration.sections:
+        if share == "global":
+            continue
+        if configuration.value(share, "posix locking") == "no":
+            yield from filter(None, [_nfs_conflict(event, configuration, share)])
+        if configuration.value(share, _CONTINUOUS) != "yes":
+            continue
+        needs = _missing(configuration, {"global": _GLOBAL, share: _DURABLE_SHARE})
+        if not _is_enabled(event, dcerpcd.SCRIPT):
+            needs.append(f"the event script {dcerpcd.SCRIPT} for the witness service")
+        if needs:
+            yield (
+                f"the continuously available share {share!r} needs {', '.join(needs)}; "
+                "'ctdbctl share continuous' sets that up"
+            )
+
+
+def _missing(configuration: SambaConfiguration, wanted: _Sections) -> list[str]:
+    return [
+        f"'{name} = {value}'"
+        for section, options in wanted.items()
+        for name, value in options.items()
+        if configuration.value(section, name) != value
+    ]
+
+
+def _nfs_conflict(event: Event, configuration: SambaConfiguration, share: str) -> str:
+    from ctdbpy.services.nfs.servers import server_of
+
+    if not _is_enabled(event, "60.nfs"):
+        return ""
+    alone = SambaConfiguration({name: configuration.sections[name] for name in ("global", share)})
+    for shared in (Path(each.directory).resolve() for each in alone.shares()):
+        for exported in (Path(each.directory).resolve() for each in server_of(event).exports()):
+            if shared.is_relative_to(exported) or exported.is_relative_to(shared):
+                return (
+                    f"the NFS export '{exported}' has files of the share {share!r}: "
+                    "with 'posix locking = no', NFS and SMB clients can lock the same range"
+                )
+    return ""
+
+
+def _is_enabled(event: Event, script: str) -> bool:
+    return os.access(event.base / "events" / "legacy" / f"{script}.script", os.X_OK)
+
+
+# -- changing ----------------------------------------------------------------------------------
+
+
+def _apply(event: Event, before: SambaConfiguration, wanted: _Sections) -> None:
+    """Put each section's settings where the section is, and have smbd use them. Undoes all if that fails."""
+    listed = commands.run(["net", "conf", "listshares"], timeout_s=_TIMEOUT_S).output.splitlines()
+    in_registry = set(listed) - {"global"} if before.value("global", "registry shares") == "yes" else set()
+    if before.value("global", "config backend") == "registry":
+        in_registry = set(wanted)
+    with ExitStack() as undo:
+        for section, options in wanted.items():
+            if section not in in_registry:
+                _set_in_file(section, options, undo)
+                continue
+            for name, value in options.items():
+                _set_in_registry(section, name, value)
+                undo.callback(_set_in_registry, section, name, before.value(section, name))
+        after = _read(event)
+        if missing := _missing(after, wanted):
+            raise ServiceError(f"another part of Samba's configuration overrides {', '.join(missing)}")
+        if set(before.shares()) != set(after.shares()):
+            raise ServiceError(f"with {_FILE}, Samba would have other shares than now")
+        undo.pop_all()
+    smbd.reconfigure(event, needs_persistent_handles="global" in wanted)
+
+
+def _set_in_registry(section: str, name: str, value: str) -> None:
+    commands.run(["net", "conf", "setparm", "--", section, name, value], timeout_s=_TIMEOUT_S)
+
+
+def _set_in_file(section: str, options: Mapping[str, str], undo: ExitStack) -> None:
+    found = re.search(r"CONFIGFILE: (.+)", commands.run(["smbd", "-b"], timeout_s=_TIMEOUT_S).output)
+    # If smb.conf is a link to the cluster file system, all nodes share both files.
+    main = Path(found[1] if found else "/etc/samba/smb.conf").resolve()
+    own = main.with_name(_FILE)
+    old = own.read_text(encoding="utf-8-sig") if own.exists() else ""
+    sections = dict(SambaConfiguration.parse(old).sections)
+    sections[section] = {**sections.get(section, {}), **options}
+    lines = ["# Written by 'ctdbctl share continuous'. When you remove a share, remove it here, too."]
+    for title, values in sections.items():
+        lines += [f"[{title}]", *(f"\t{name} = {value}" for name, value in values.items())]
+    # Lines behind the include would otherwise belong to the last share.
+    _change(own, "\n".join([*lines, "[global]", ""]).encode(), undo)
+    # The include has to come last: Samba turns a share off if it first sees it without a path.
+    text, include = main.read_bytes(), b"include = " + os.fsencode(own)
+    if not text.rstrip().endswith(b"\t" + include):
+        others = b"".join(line for line in text.splitlines(keepends=True) if line.strip() != include)
+        _change(main, others + b"\n\n[global]\n\t" + include + b"\n", undo)
+
+
+def _change(path: Path, content: bytes, undo: ExitStack) -> None:
+    if not path.exists():
+        path.touch()
+        undo.callback(path.unlink)
+        path.chmod(0o644)
+    undo.callback(_replace, path, path.read_bytes())
+    _replace(path, content)
+
+
+def _replace(path: Path, content: bytes) -> None:
+    draft, status = path.with_name(f".{path.name}.new"), path.stat()
+    with draft.open("wb") as file:
+        os.chown(draft, status.st_uid, status.st_gid)
+        shutil.copystat(path, draft)
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    draft.rename(path)

@@ -1,0 +1,85 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Samba's samba-dcerpcd as a daemon of its own, with the witness service: start, stop, and checks."""
+
+from __future__ import annotations
+
+import os
+import signal
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.runtime import checks, commands, service_control, state, supervisor
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.service_control import Daemon
+
+SCRIPT: Final = "47.samba-dcerpcd"
+_DCERPCD: Final = Daemon(
+    ("samba-dcerpcd",),
+    ("/usr/libexec/samba/samba-dcerpcd", "-D", "--libexec-rpcds"),
+    "samba-dcerpcd",
+    Path("/run/samba/samba-dcerpcd.pid"),
+)
+#: samba-dcerpcd starts up to five of these workers. Each has its own registered clients.
+_WITNESS: Final = Daemon((), (), "rpcd_witness")
+_PING_TIMEOUT_S: Final = 2
+
+
+def run(event: Event) -> None:
+    """Handle an event. Raises ServiceError with what is wrong."""
+    name = event.text("CTDB_SERVICE_SAMBA_DCERPCD")
+    dcerpcd = replace(_DCERPCD, units=(name,)) if name else _DCERPCD
+    if not name and not service_control.has_unit(dcerpcd):  # Debian has none.
+        event = replace(event, environ={**event.environ, "CTDB_SERVICE_MANAGER": "commands"})
+    service = supervisor.Supervised(SCRIPT, dcerpcd, lambda: service_control.start(event, dcerpcd))
+    match event.name:
+        case "startup":
+            service_control.restart(event, dcerpcd)
+        case "shutdown":
+            service_control.stop(event, dcerpcd)
+        case "reload":
+            service_control.reload(event, dcerpcd)
+        case "monitor":
+            supervisor.monitor(event, service, lambda: _monitor(event, dcerpcd))
+        case supervisor.ENDED:
+            supervisor.handle_end(event, service)
+        case _:
+            pass  # other events do not concern it
+
+
+def _monitor(event: Event, dcerpcd: Daemon) -> None:
+    if not service_control.is_running(event, dcerpcd):
+        raise ServiceError(
+            "samba-dcerpcd does not run; as a daemon of its own it needs "
+            "'rpc start on demand helpers = no' in smb.conf"
+        )
+    with checks.checking(event):
+        _kill_hung(event, dcerpcd)
+
+
+def _kill_hung(event: Event, dcerpcd: Daemon) -> None:
+    """Kill each process that misses two pings in a row. It is restarted, and its clients register again."""
+    names = dict.fromkeys(service_control.processes(_WITNESS), _WITNESS.process)
+    if main := service_control.main_process(dcerpcd):
+        names[main] = dcerpcd.process
+    note = event.keep("dcerpcd") / "silent"
+    before = state.read(note) or []
+    silent = [pid for pid in names if not _answers(pid)]
+    state.write(note, silent)
+    for pid in set(silent).intersection(before):
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+            event.troubles.append(f"{names[pid]} (pid {pid}) did not answer, and was killed")
+
+
+def _answers(pid: int) -> bool:
+    ping = ["smbcontrol", f"--timeout={_PING_TIMEOUT_S}", str(pid), "ping"]
+    try:
+        said = commands.run(ping, timeout_s=3 * _PING_TIMEOUT_S, check=False)
+    except ServiceError as error:
+        raise CheckError(str(error)) from None
+    if said.status and "No replies" not in said.output + said.complaints and os.path.exists(f"/proc/{pid}"):
+        raise CheckError(f"cannot ping process {pid} of the witness service: {said.last_words}")
+    return said.status == 0

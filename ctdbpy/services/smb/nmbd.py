@@ -1,0 +1,36 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Samba's nmbd: start, stop, and a ping by Samba's own messages."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.services.runtime import checks, commands, service_control
+from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.service_control import Daemon
+
+_NMBD: Final = Daemon(("nmbd", "nmb"), ("nmbd", "-D"), "nmbd", Path("/run/samba/nmbd.pid"))
+#: smbcontrol has to have a timeout. This one is longer than an event.
+_PING_LIMIT_S: Final = 3600
+
+
+def run(event: Event) -> None:
+    """Handle an event. Raises ServiceError with what is wrong."""
+    name = event.text("CTDB_SERVICE_NMB")
+    nmbd = replace(_NMBD, units=(name,)) if name else _NMBD
+    match event.name:
+        case "startup":
+            service_control.restart(event, nmbd)
+        case "shutdown":
+            service_control.stop(event, nmbd)
+        case "reload":
+            service_control.reload(event, nmbd)
+        case "monitor":
+            with checks.waiting(
+                event, lambda: "nmbd's answer", lambda: service_control.check_not_stopped(nmbd)
+            ):
+                commands.run(["smbcontrol", "-t", str(_PING_LIMIT_S), "nmbd", "ping"], timeout_s=None)
+        case _:
+            pass  # other events do not concern it

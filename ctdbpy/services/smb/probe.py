@@ -1,0 +1,77 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Asks an SMB server to negotiate. Any answer in SMB proves that it accepts clients and forks for them.
+
+The check does not log in, so no setting about dialects, encryption, signing or guests matters to it.
+
+Source: [MS-SMB2] 3.2.4.2.2.1 (multi-protocol negotiate), [MS-CIFS] 2.2.4.52.1, RFC 1002 4.3.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from typing import Final
+
+from ctdbpy.services.runtime import addresses
+
+#: Each connection costs the server a process.
+_CONNECTIONS_MAX: Final = 16
+_DIALECTS: Final = b"\x02NT LM 0.12\0\x02SMB 2.002\0\x02SMB 2.???\0"
+#: An SMB1 header with command 0x72 and the usual flags, no parameter words, and the dialects. Servers that
+#: speak only SMB2 or SMB3 answer it, too: Windows begins its connections in this way.
+_NEGOTIATE: Final = (
+    struct.pack("<4sB4xBH20xBH", b"\xffSMB", 0x72, 0x18, 0xC801, 0, len(_DIALECTS)) + _DIALECTS
+)
+_PROTOCOLS: Final = (b"\xffSMB", b"\xfeSMB")
+#: The NetBIOS packet with which smbd refuses a client address ("hosts deny").
+_NEGATIVE_RESPONSE: Final = b"\x83"
+
+CLOSED: Final = "it closes the connection without an answer"
+
+
+def faults(asked: Sequence[str], port: int) -> Iterator[tuple[str, str]]:
+    """Ask this host's server at each address, and wait for its answers. Yields address and what is wrong.
+
+    Raises OSError if the check itself fails.
+    """
+    here = addresses.local()
+    for first in range(0, len(asked), _CONNECTIONS_MAX):
+        with ExitStack() as stack:
+            connections = {}
+            for address in asked[first : first + _CONNECTIONS_MAX]:
+                # Connect from the loopback address. So the check never reaches another host, even if the
+                # address moves meanwhile, and smbd accepts it even if "hosts allow" does not list it.
+                loopback = "::1" if ":" in address else "127.0.0.1"
+                source = (loopback, 0) if loopback in here else None
+                try:
+                    connection = stack.enter_context(socket.create_connection((address, port), None, source))
+                    connection.sendall(struct.pack(">I", len(_NEGOTIATE)) + _NEGOTIATE)
+                    connections[address] = connection
+                except ConnectionRefusedError:
+                    yield address, "it refuses the connection"
+                except ConnectionError:
+                    yield address, CLOSED
+                except OSError:
+                    if address in addresses.local():
+                        raise
+            for address, connection in connections.items():
+                if fault := _read_answer(connection):
+                    yield address, fault
+
+
+def _read_answer(connection: socket.socket) -> str:
+    """What is wrong with the answer, or ""."""
+    answer = b""
+    with connection.makefile("rb") as stream:
+        try:
+            answer = stream.read(4)
+            if answer[:1] == b"\0":
+                # Read all of it: closing a socket with unread data resets the connection, which smbd logs.
+                answer += stream.read(int.from_bytes(answer, "big"))
+        except ConnectionError:
+            pass
+    if answer[:1] == _NEGATIVE_RESPONSE or answer[4:8] in _PROTOCOLS:
+        return ""
+    return "its answer is not SMB" if answer else CLOSED

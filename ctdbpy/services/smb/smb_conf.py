@@ -1,0 +1,142 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Samba's configuration as `testparm` prints it.
+
+A copy is kept between events, as the registry may be slow.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Self
+
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.runtime import commands
+from ctdbpy.services.storage.shares import Share
+
+_TESTPARM: Final = ("testparm", "-v", "-s")
+_TESTPARM_LIMIT_S: Final = 10
+#: smbd reaches these file systems itself, so the paths of their shares are not directories of this host.
+_REMOTE_MODULES: Final = frozenset({"glusterfs", "ceph", "ceph_new"})
+_TRANSPORT_PORTS: Final = {"tcp": 445, "nbt": 139}
+
+# $1: the kept copy. If another refresh runs, this one ends at once.
+_REFRESH: Final = f"""
+exec 9>"$1.lock"
+flock -n 9 || exit 0
+if timeout -k 1 {_TESTPARM_LIMIT_S} testparm -v -s >"$1.new" 2>"$1.said"; then
+    mv "$1.new" "$1" && rm -f "$1.trouble"
+else
+    echo "exit status $?" >>"$1.said"
+    mv "$1.said" "$1.trouble"
+fi
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class SambaConfiguration:
+    """The sections by name, each with its parameters by testparm's names."""
+
+    sections: Mapping[str, Mapping[str, str]]
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Parse the output of testparm."""
+        sections: dict[str, dict[str, str]] = {}
+        section = sections.setdefault("global", {})
+        for line in text.splitlines():
+            line = line.strip()
+            if line.startswith("[") and line.endswith("]"):
+                section = sections.setdefault(line[1:-1], {})
+            elif "=" in line and not line.startswith(("#", ";")):
+                name, _, value = line.partition("=")
+                section[name.strip()] = value.strip()
+        return cls(sections)
+
+    def ports(self) -> list[int]:
+        """The TCP ports on which smbd listens."""
+        options = self.sections["global"]
+        # Newer Samba has "server smb transports" ("tcp", "nbt", "tcp:4450"). "smb ports" is its old name.
+        words = options.get("server smb transports") or options.get("smb ports", "")
+        found = []
+        for word in words.replace(",", " ").split():
+            name, _, number = word.rpartition(":")
+            if number.isdigit() and name in ("", *_TRANSPORT_PORTS):
+                found.append(int(number))
+            elif word in _TRANSPORT_PORTS:
+                found.append(_TRANSPORT_PORTS[word])
+        return found
+
+    @property
+    def limits_processes(self) -> bool:
+        """Whether smbd turns new clients away when it has many."""
+        return self.sections["global"].get("max smbd processes", "0") != "0"
+
+    def shares(self) -> list[Share]:
+        """The shares that are available and lie in directories of this host, each once."""
+        found = []
+        for name, options in self.sections.items():
+            directory = options.get("path", "").replace('"', "")
+            modules = self._option(options, "vfs objects").replace(",", " ").split()
+            is_remote = any(Path(each.partition(":")[0]).stem in _REMOTE_MODULES for each in modules)
+            is_off = self._option(options, "available").lower() == "no"
+            if name == "global" or not directory.startswith("/") or is_remote or is_off:
+                continue
+            if "%" in directory:
+                found.append(Share(os.path.dirname(directory.partition("%")[0]), is_parent=True))
+            else:
+                is_open = self._option(options, "read only").lower() == "no"
+                found.append(Share(directory, is_open or bool(self._option(options, "write list"))))
+        return list(dict.fromkeys(found))
+
+    def value(self, section: str, name: str) -> str:
+        """A parameter's value in a section, in lower case. Empty if Samba does not know it."""
+        return self._option(self.sections.get(section, {}), name).lower()
+
+    def _option(self, share: Mapping[str, str], name: str) -> str:
+        return share.get(name, self.sections["global"].get(name, ""))
+
+
+class KeptConfiguration:
+    """The copy of the configuration in the service's own directory."""
+
+    def __init__(self, state: Path) -> None:
+        self._copy = state / "smb.conf"
+        self._trouble = state / "smb.conf.trouble"
+
+    def load(self) -> SambaConfiguration | None:
+        """The copy; None if there is none yet."""
+        try:
+            return SambaConfiguration.parse(self._copy.read_text(encoding="utf-8", errors="replace"))
+        except FileNotFoundError:
+            return None
+
+    def read(self) -> SambaConfiguration:
+        """Run testparm now, and keep its output. Raises CheckError."""
+        try:
+            said = commands.run(_TESTPARM, timeout_s=_TESTPARM_LIMIT_S)
+        except ServiceError as error:
+            raise CheckError(str(error)) from None
+        draft = self._copy.with_suffix(f".{os.getpid()}")
+        draft.write_text(said.output, encoding="utf-8")
+        draft.rename(self._copy)
+        self._trouble.unlink(missing_ok=True)
+        return SambaConfiguration.parse(said.output)
+
+    def refresh(self) -> None:
+        """Run testparm in the background, for the next event."""
+        commands.leave_running(["sh", "-c", _REFRESH, "sh", str(self._copy)])
+
+    def trouble(self) -> str | None:
+        """Why the last refresh failed; None if it succeeded."""
+        try:
+            said = self._trouble.read_text(encoding="utf-8", errors="replace")
+        except FileNotFoundError:
+            return None
+        return "; ".join(said.split("\n")[-3:-1])
+
+    def forget(self) -> None:
+        """Delete the copy, so that the next event runs testparm."""
+        self._copy.unlink(missing_ok=True)

@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Before the daemon starts: empties the scripts' state, and checks the database files.
+
+The daemon puts a corrupt persistent file aside, and fetches its records from the other nodes. Only a file
+that crashes libtdb has to be moved here, before the daemon opens it. A corrupt volatile file would be emptied
+anyway, so it is renamed and kept for later examination.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import select
+import shutil
+import signal
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.errors import ServiceError, StoreError
+from ctdbpy.services.runtime import configured, state
+from ctdbpy.services.runtime.event import Event
+
+#: Limit for all files together. The event has 30 s, and if it fails the daemon ends.
+CHECK_LIMIT_S: Final = 20.0
+_CRASHED: Final = "checking it ended with status"
+_FILE: Final = re.compile(r".+\.tdb\.\d+")
+
+
+def run(event: Event) -> None:
+    """Handle an event. Raises ServiceError."""
+    if event.name == "init":
+        empty_state(event)
+        check_files(event)
+
+
+def empty_state(event: Event) -> None:
+    """Delete the state that scripts kept under the last daemon, except `lasting`. Raises ServiceError."""
+    directory = event.state
+    # Everything in this directory is deleted below, so a wrong value must not point to other files.
+    if not directory.is_absolute() or len(directory.parts) < 4:
+        raise ServiceError(
+            f"cannot empty CTDB_SCRIPT_VARDIR='{directory}': "
+            "it must be a directory of its own, as /var/lib/ctdb/scripts"
+        )
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        for entry in directory.iterdir():
+            if entry.name == state.LASTING:
+                continue
+            if entry.is_dir() and not entry.is_symlink():
+                shutil.rmtree(entry)
+            else:
+                entry.unlink()
+    except OSError as error:
+        raise ServiceError(f"cannot empty '{directory}': {error.strerror}") from None
+
+
+def check_files(event: Event) -> None:
+    """Check the database files. Raises ServiceError if a corrupt one cannot be moved."""
+    most = event.number("CTDB_MAX_CORRUPT_DB_BACKUPS", 10)
+    paths = configured.paths(event)
+    deadline_s = time.monotonic() + CHECK_LIMIT_S
+    for path in _files(paths.persistent):
+        if path.with_name(f".{path.name}.journal").exists():
+            continue  # The daemon rebuilds it (`store.journal`).
+        reason = _why_not_sound(event, path, deadline_s, is_persistent=True)
+        if reason.startswith(_CRASHED):
+            _leave_empty(path)
+        if reason:
+            event.warnings.append(
+                f"WARNING: persistent database '{path}' is corrupt ({reason}); "
+                "it is put aside, and its records are fetched from the other nodes"
+            )
+    for path in _files(paths.volatile):
+        reason = _why_not_sound(event, path, deadline_s, is_persistent=False)
+        if reason:
+            aside = _put_aside(path, most)
+            event.warnings.append(
+                f"WARNING: volatile database '{path}' is corrupt ({reason}); it was renamed to '{aside.name}'"
+            )
+
+
+def _files(directory: Path) -> list[Path]:
+    # If the directory is missing, there are no files to check, and the daemon reports it.
+    return sorted(path for path in directory.glob("*") if _FILE.fullmatch(path.name) and path.is_file())
+
+
+def _why_not_sound(event: Event, path: Path, deadline_s: float, *, is_persistent: bool) -> str:
+    """What is wrong with a file; "" if nothing is, or if there was no time for the check.
+
+    A child process does the check, because libtdb may crash on a corrupt file or wait for a lock.
+    """
+    read, write = os.pipe()
+    child = os.fork()
+    if child == 0:
+        _look(path, write, is_persistent=is_persistent)
+    os.close(write)
+    try:
+        left_s = max(0.0, deadline_s - time.monotonic())
+        if not select.select([read], [], [], left_s)[0]:
+            os.kill(child, signal.SIGKILL)
+            event.warnings.append(
+                f"WARNING: '{path}' is not checked: there was no time left, or another process has it locked"
+            )
+            return ""
+        with open(read, "rb", closefd=False) as file:
+            said = file.read().decode(errors="replace")
+    finally:
+        os.close(read)
+    _, status = os.waitpid(child, 0)
+    if said:
+        return said[1:]
+    return f"{_CRASHED} {os.waitstatus_to_exitcode(status)}"
+
+
+def _look(path: Path, write: int, *, is_persistent: bool) -> None:
+    """The child: write `+`, or `-` and what is wrong. Does not return."""
+    try:
+        from ctdbpy.store import tdb
+
+        try:
+            # A crash may have interrupted a transaction in a persistent file. Opening the file for writing
+            # completes or undoes it. Locks in a volatile file mean nothing while no daemon runs.
+            flags, how = (tdb.DEFAULT, os.O_RDWR) if is_persistent else (tdb.NOLOCK, os.O_RDONLY)
+            with tdb.Tdb.open(path, flags=flags, open_flags=how) as file:
+                file.check()
+            said = "+"
+        except StoreError as error:
+            said = f"-{error}"
+        os.write(write, said.encode())
+    finally:
+        os._exit(1)
+
+
+def _leave_empty(path: Path) -> None:
+    """Rename a persistent file. The empty file in its place tells the daemon of the damage."""
+    try:
+        path.rename(f"{path}.corrupted.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z")
+        path.touch(0o600)
+    except OSError as error:
+        raise ServiceError(f"cannot put corrupt '{path}' aside: {error.strerror}") from None
+
+
+def _put_aside(path: Path, most: int) -> Path:
+    now = datetime.now(UTC)
+    aside = path.with_name(f"{path.name}.{now:%Y%m%d.%H%M%S}.corrupt")
+    try:
+        path.rename(aside)
+        kept = sorted(path.parent.glob(f"{path.name}.*.corrupt"), reverse=True)
+        for old in kept[most:]:
+            old.unlink()
+    except OSError as error:
+        raise ServiceError(f"cannot put corrupt '{path}' aside: {error.strerror}") from None
+    return aside

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The rules for fencing: no lost node is forgotten, and none is switched off without need."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ctdbpy.core.state import Quorum
+from ctdbpy.sim.checkers.history import Generation, History
+from ctdbpy.sim.checkers.invariants import WITNESS_S, Checker
+from ctdbpy.sim.machine.disks import SharedDisk
+from ctdbpy.sim.machine.locks import ClusterLock
+from ctdbpy.sim.machine.node import SimNode
+
+#: The longest time from a request to the power switch until the machine is off.
+LATE_FENCE_S: Final = 0.4
+#: When the shared disk is gone for all, each node knows within this time that the others have lost it, too.
+ALL_KNOW_S: Final = 4.0
+
+
+class FencedFirst(Checker):
+    """With a fence command, the others do not go on without a node that served until it can do no harm.
+
+    A program on a paused host may be about to write to a file. When the host goes on, it would overwrite what
+    others have written since. A node does no harm if it has no power, if its daemon has ended, or if its
+    databases are frozen and its public addresses are silent or gone.
+    """
+
+    def __init__(self, history: History) -> None:
+        super().__init__(history)
+        #: By pnn, for the nodes that served in the newest generation: their lives.
+        self._served: dict[int, int] = {}
+
+    def joined(self, node: SimNode) -> None:
+        self._served[node.pnn] = node.life
+
+    def shut_out(self, node: SimNode) -> None:
+        runs_on = self._served.pop(node.pnn, None) == node.life and node.is_up
+        if runs_on and node.is_fenced and not _cannot_write(node):
+            raise self.fail(f"the main site takes back the records of n{node.pnn}, which was not fenced")
+
+    def went_on(self, generation: Generation) -> None:
+        nodes = self.history.nodes
+        runs_on = {pnn for pnn, life in self._served.items() if nodes[pnn].is_up and nodes[pnn].life == life}
+        # A node that leaves during a recovery whose map still names it does not count as left behind.
+        taken_along = generation.members | generation.mapped | generation.fetched
+        self._served = {pnn: nodes[pnn].life for pnn in generation.members | runs_on & generation.mapped}
+        if not nodes[0].is_fenced or not runs_on & generation.members:
+            # All members have started since then, so they cannot know which nodes served: docs/decisions/010.
+            return
+        for pnn in runs_on - taken_along:
+            if not _cannot_write(nodes[pnn]):
+                how = "is paused" if nodes[pnn].is_paused else "runs"
+                raise self.fail(
+                    f"nodes {sorted(generation.members)} went on to generation {generation.number} without "
+                    f"n{pnn}, which {how} and was not fenced"
+                )
+
+
+class FewFenceNobody(Checker):
+    """A node may fence another only if it has just heard a majority, or if it holds the cluster lock."""
+
+    def __init__(self, history: History, lock: ClusterLock) -> None:
+        super().__init__(history)
+        self._lock = lock
+
+    def fencing(self, node: SimNode, target: SimNode) -> None:
+        if node.quorum is Quorum.LOCK:
+            if not self._lock.is_held_for_all_it_knows(node.pnn):
+                raise self.fail(
+                    f"n{node.pnn} has n{target.pnn} fenced without the cluster lock "
+                    f"(its holder: {self._lock.holder})"
+                )
+            return
+        since_s = node.world.now_s - WITNESS_S
+        # Until its first heartbeat arrives, a node counts as upstream's daemon does: by its link.
+        by_link = {pnn: node.network.heard_s(node.pnn, pnn) for pnn in node.node.state.linked}
+        witnesses = [pnn for pnn, heard_s in (by_link | node.guard.heard_s).items() if heard_s >= since_s]
+        if not node.node.state.agreement.is_met_by((node.pnn, *witnesses)):
+            raise self.fail(
+                f"n{node.pnn} has n{target.pnn} fenced, but has lately heard only {witnesses} of "
+                f"{len(node.peers)} other nodes"
+            )
+
+
+class NoLateFence(Checker):
+    """A leader does not switch off a node that it has taken back.
+
+    A request that has reached the switch before is carried out all the same.
+    """
+
+    def __init__(self, history: History) -> None:
+        super().__init__(history)
+        #: By (pnn of the node that fences, pnn of its target): `ran_s` of the former when its command began.
+        self._began: dict[tuple[int, int], float] = {}
+        #: By pnn of a leader, for its last recovery: its life, its `ran_s` then, and the lives of all
+        #: members.
+        self._done: dict[int, tuple[int, float, dict[int, int]]] = {}
+
+    def recovered(self, generation: Generation) -> None:
+        nodes, leader = self.history.nodes, self.history.nodes[generation.leader]
+        lives = {pnn: nodes[pnn].life for pnn in generation.members}
+        self._done[leader.pnn] = (leader.life, leader.ran_s, lives)
+
+    def fencing(self, node: SimNode, target: SimNode) -> None:
+        self._began[node.pnn, target.pnn] = node.ran_s
+
+    def switched_off(self, node: SimNode, target: SimNode) -> None:
+        life, ran_s, lives = self._done.get(node.pnn, (-1, 0.0, {}))
+        is_member = node.life == life and lives.get(target.pnn) == target.life
+        if is_member and self._began[node.pnn, target.pnn] < ran_s < node.ran_s - LATE_FENCE_S:
+            raise self.fail(
+                f"n{node.pnn} has n{target.pnn} switched off, "
+                f"which it took back {node.ran_s - ran_s:.3f} s ago"
+            )
+
+
+class LostByAll(Checker):
+    """If no node reaches the shared disk, no node gives up its addresses for that."""
+
+    def __init__(self, history: History, disk: SharedDisk | None) -> None:
+        super().__init__(history)
+        self._disk = disk
+
+    def disk_judged(self, node: SimNode) -> None:
+        disk = self._disk
+        if disk is None or not disk.is_gone or node.world.now_s < disk.gone_s + ALL_KNOW_S:
+            return
+        if node.node.state.disk.lost:
+            raise self.fail(f"n{node.pnn} gives up its addresses: {node.node.state.disk.lost}")
+
+
+def _cannot_write(node: SimNode) -> bool:
+    databases = node.node.state.databases
+    return not node.host.in_use and all(node.workers.is_locked(db_id) for db_id in databases)
+
+
+def fence_referee(history: History, lock: ClusterLock, disk: SharedDisk | None) -> tuple[Checker, ...]:
+    """The checkers of fencing, for one run."""
+    return (
+        FencedFirst(history),
+        FewFenceNobody(history, lock),
+        NoLateFence(history),
+        LostByAll(history, disk),
+    )

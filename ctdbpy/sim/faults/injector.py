@@ -1,0 +1,525 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The faults of a simulated cluster: one method for each, and how often each happens.
+
+To add one, write a method and give it a weight in `FAULTS`. `Faults.mend` must repair what it breaks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from itertools import permutations
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+from ctdbpy.core.state import NOBODY, Quorum
+from ctdbpy.net.heartbeats.protocol import Heartbeats
+from ctdbpy.sim.faults import intruders
+from ctdbpy.sim.faults.background import Everyday
+from ctdbpy.sim.faults.lost_disks import HISTORY_FAULTS, LostDisks
+from ctdbpy.sim.machine.node import NEWER, VERSION, SimNode
+from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.constants import NodeFlag, RunState
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import RecordHeader
+
+if TYPE_CHECKING:
+    from ctdbpy.sim.cluster import Cluster
+
+#: Names and weights. `revive` repairs everything, so that later faults happen to a working cluster, too.
+FAULTS: Final = (
+    ("crash", 4),
+    ("power", 4),
+    ("restart", 3),
+    ("shutdown", 1),
+    ("pause", 3),
+    ("long_pause", 3),
+    ("stall", 2),
+    ("slow", 2),
+    ("guard_dies", 2),
+    ("recover", 2),
+    ("stop", 3),
+    ("reset", 4),
+    ("cut", 3),
+    ("cut_one_way", 3),
+    ("partition", 4),
+    ("isolate", 4),
+    ("flaky", 2),
+    ("block", 3),
+    ("wrong_mtu", 3),
+    ("forge", 2),
+    ("disk_full", 1),
+    ("hung_child", 1),
+    ("lock_lost", 3),
+    ("lock_hangs", 1),
+    ("lock_fails", 1),
+    ("lock_is_slow", 1),
+    ("lock_evicts", 2),
+    ("crash_in_recovery", 4),
+    ("crash_leader_in_recovery", 4),
+    ("revive", 22),
+)
+#: Only in runs with fencing: machines pause at moments in which the others must not go on without them.
+FENCING_FAULTS: Final = (
+    ("pause_in_recovery", 5),
+    ("stop_and_pause", 3),
+)
+#: Only in runs with a shared disk.
+DISK_FAULTS: Final = (
+    ("disk_cut", 6),
+    ("disk_gone", 3),
+    ("disk_slow", 6),
+    ("isolate_and_stall", 6),
+    ("lost_twice", 6),
+)
+#: Only in runs in which the number of nodes changes.
+RESIZING_FAULTS: Final = (("resize", 15), ("resize_in_trouble", 15))
+#: Only in runs in which nodes may have different cluster locks.
+ODD_LOCK_FAULTS: Final = (
+    ("unmount", 8),
+    ("rename_lock", 5),
+    ("boot_unmounted", 5),
+)
+#: Only in runs with public addresses. Their methods are in `Services`.
+SERVICE_FAULTS: Final = (("shared_fault", 6), ("service_fails", 4))
+#: Only in runs with two sites.
+SITE_FAULTS: Final = (("cut_line", 6), ("reject_line", 4), ("return_to_election", 2), ("promote", 4))
+#: Only in runs with everyday troubles. Those without a method here have one in `Everyday`.
+EVERYDAY_FAULTS: Final = (
+    ("retune", 6),
+    ("readdress", 4),
+    ("flap", 4),
+    ("join_broken", 4),
+    ("upgrade", 3),
+    ("clock_jump", 2),
+)
+#: In any run that names them with `--only`.
+RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump", 4))
+#: Faults in a recovery happen within this time after its start. A recovery takes a few tens of milliseconds.
+WITHIN_RECOVERY_S: Final = 0.05
+#: Longer than two runs of vacuuming, and than the return of a remote node.
+LONG_CUT_S: Final = 5.0
+#: `lost_twice` looks this often whether the node has given up.
+LOOK_S: Final = 0.02
+#: `stop_and_pause` pauses a stopped node within this time, in which it freezes its databases.
+STOPS_WITHIN_S: Final = 0.005
+
+
+class Faults:
+    """Breaks and repairs one cluster."""
+
+    def __init__(self, cluster: Cluster, only: Collection[str] = (), *, everyday: bool = False) -> None:
+        self._cluster = cluster
+        self._everyday = Everyday(cluster)
+        self.lost_disks = LostDisks(cluster)
+        known: tuple[tuple[str, int], ...] = FAULTS
+        if cluster.switch is not None:
+            known += FENCING_FAULTS
+        if cluster.disk is not None:
+            known += DISK_FAULTS
+        if cluster.administrator is not None:
+            known += RESIZING_FAULTS
+        if cluster.has_odd_locks:
+            known += ODD_LOCK_FAULTS
+        if cluster.network.remote:
+            known += SITE_FAULTS
+        if cluster.nodes[0].public_addresses:
+            known += SERVICE_FAULTS
+        if everyday:
+            known += EVERYDAY_FAULTS
+        if only or (everyday and cluster.administrator is None and not cluster.network.remote):
+            known += HISTORY_FAULTS
+        chosen = [(name, weight) for name, weight in known if not only or name in only]
+        chosen += [(name, weight) for name, weight in RARE_FAULTS if name in only]
+        self._names = [name for name, _ in chosen]
+        self._weights = [weight for _, weight in chosen]
+        self._world = cluster.world
+        self._network = cluster.network
+
+    def one(self) -> None:
+        """Let one fault happen, or repair everything (`revive`)."""
+        (name,) = self._world.random.choices(self._names, self._weights)
+        self.lost_disks.take_snapshots()
+        if name == "revive":
+            self.mend()
+            return
+        if name.startswith("resize"):
+            getattr(self._cluster.administrator, name)()
+            return
+        self._world.say(f"fault: {name}")
+        if name.startswith("lock_"):
+            self._break_lock(name)
+            return
+        node = self._world.random.choice(self._cluster.nodes)
+        if node.is_up and not node.is_paused:
+            act: Callable[[SimNode], None] = (
+                getattr(self, f"_{name}", None)
+                or getattr(self.lost_disks, name, None)
+                or getattr(self._cluster.services, name, None)
+                or getattr(self._everyday, name)
+            )
+            act(node)
+
+    def mend(self) -> None:
+        """Repair power, network, disks and the lock, and continue stopped nodes.
+
+        Pauses and bans end by themselves.
+        """
+        self._everyday.mend()
+        self._cluster.services.mend()
+        self._network.mend()
+        self._cluster.lock.mend()
+        if self._cluster.disk is not None:
+            self._cluster.disk.mend()
+        self._cluster.lock.make_one()
+        for node in self._cluster.history.present:
+            if node.version != VERSION:
+                # The upgrade is undone: this node gets the version of the others again.
+                self.kill(node)
+            if not node.is_up:
+                node.version = VERSION
+                node.boot()
+                continue
+            if not node.workers.is_well:
+                node.workers.mend()
+            state = node.node.state
+            # A node that shuts down has stopped itself.
+            if (
+                state.own.flags & NodeFlag.STOPPED
+                and not node.is_held
+                and state.runstate is not RunState.SHUTDOWN
+            ):
+                self.set_stopped(node, False)
+        if any(node.version != VERSION for node in self._cluster.history.present) and self._others_run():
+            # The upgraded node was spared, because it was the last one that ran.
+            self.mend()
+
+    def _others_run(self) -> bool:
+        return sum(each.is_up for each in self._cluster.history.present) > 1
+
+    def kill(self, node: SimNode, *, silently: bool = False) -> None:
+        """End a node's daemon, or `silently` its power.
+
+        The last running node is spared: it has the only copies.
+        """
+        if not node.is_up or sum(each.is_up for each in self._cluster.history.present) == 1:
+            return
+        if silently:
+            node.power_off()
+        else:
+            node.crash()
+
+    def set_stopped(self, node: SimNode, stopped: bool) -> None:
+        """Run `ctdb stop` or `ctdb continue` for a node."""
+        self._world.say(f"n{node.pnn} is {'stopped' if stopped else 'continued'}")
+        self._cluster.tell(node, Control.STOP_NODE if stopped else Control.CONTINUE_NODE)
+
+    # -- nodes ----------------------------------------------------------------------------------
+
+    def _crash(self, node: SimNode) -> None:
+        self.kill(node)
+
+    def _power(self, node: SimNode) -> None:
+        self.kill(node, silently=True)
+
+    def _restart(self, node: SimNode) -> None:
+        self.kill(node)
+        if not node.is_up:
+            life = node.life
+            delay_s = self._world.random.uniform(0.005, 0.3)
+            self._world.later(delay_s, lambda: node.boot() if node.life == life and not node.is_up else None)
+
+    def _upgrade(self, node: SimNode) -> None:
+        """Restart one node with another version. The others have to go on without it."""
+        if all(each.version == VERSION for each in self._cluster.nodes):
+            self.kill(node)
+            if not node.is_up:
+                node.version = NEWER
+                node.boot()
+
+    def _shutdown(self, node: SimNode) -> None:
+        if self._others_run():
+            self._cluster.shut_down(node)
+
+    def _leave(self, node: SimNode) -> None:
+        """Shut a node down in an orderly way while the others are well, after its clients have ended."""
+        # Remote nodes cannot take over the records of the main site's only node.
+        is_needed = self._network.remote and self._cluster.history.main == [node]
+        if not is_needed and not self._cluster.unrest():
+            self._cluster.end_programs(node)
+            self._cluster.shut_down(node)
+
+    def _pause(self, node: SimNode) -> None:
+        node.pause(self._world.random.uniform(0.01, 0.8))
+
+    def _long_pause(self, node: SimNode) -> None:
+        node.pause(self._world.random.uniform(1.0, 8.0))
+
+    def _stall(self, node: SimNode) -> None:
+        node.stall(self._world.random.uniform(0.1, 6.0))
+
+    def _slow(self, node: SimNode) -> None:
+        node.slow_down(self._world.random.uniform(0.5, 3.0))
+
+    def _clock_jump(self, node: SimNode) -> None:
+        node.jump_clock(self._world.random.uniform(-7200.0, 7200.0))
+
+    def _guard_dies(self, node: SimNode) -> None:
+        node.guard.die()
+
+    def _recover(self, node: SimNode) -> None:
+        if not node.is_held:
+            self._cluster.ask_to_recover(node)
+
+    def _stop(self, node: SimNode) -> None:
+        active = [each for each in self._cluster.nodes if each.is_up and each.node.state.own.is_active]
+        has_successor = any(each is not node and not each.is_remote for each in active)
+        if has_successor and node in active and not node.is_held:
+            # The volatile records of a stopped node count as lost, like those of a dead one. In production
+            # its clients leave when its public addresses do.
+            self._cluster.end_programs(node)
+            self.set_stopped(node, True)
+            self._cluster.node_gone(node)
+
+    def _stop_and_pause(self, node: SimNode) -> None:
+        self._stop(node)
+        delay_s, seconds = (
+            self._world.random.uniform(0.0, STOPS_WITHIN_S),
+            self._world.random.uniform(0.3, 6.0),
+        )
+        node.host_later(delay_s, lambda: node.pause(seconds))
+
+    def _disk_full(self, node: SimNode) -> None:
+        self._world.say(f"n{node.pnn} has a full disk")
+        node.workers.fill_disk()
+
+    def _hung_child(self, node: SimNode) -> None:
+        self._world.say(f"n{node.pnn} has a disk that hangs")
+        node.workers.hang()
+
+    def _disk_cut(self, node: SimNode) -> None:
+        assert self._cluster.disk is not None
+        self._cluster.disk.cut(node.pnn)
+
+    def _disk_gone(self, _node: SimNode) -> None:
+        assert self._cluster.disk is not None
+        self._cluster.disk.lose()
+
+    def _disk_slow(self, _node: SimNode) -> None:
+        assert self._cluster.disk is not None
+        self._cluster.disk.slow_down()
+
+    def _isolate_and_stall(self, node: SimNode) -> None:
+        """Its daemon hangs, so a node that is cut off does not give up."""
+        self._isolate(node)
+        node.stall(self._world.random.uniform(1.0, 8.0))
+
+    def _lost_twice(self, node: SimNode) -> None:
+        """A node is cut off, and gives up. It loses the disk and takes part again. Then its machine pauses.
+
+        So the disk still says that it has given up.
+        """
+        random, life, disk = self._world.random, node.life, self._cluster.disk
+        assert disk is not None
+
+        def look(times: int) -> None:
+            if (block := disk.blocks.get(node.pnn)) is not None and block.answers:
+                disk.cut(node.pnn)
+                self._network.mend()
+                self._world.later(random.uniform(1.0, 3.0), pause)
+            elif times:
+                self._world.later(LOOK_S, lambda: look(times - 1))
+
+        def pause() -> None:
+            if node.is_up and node.life == life:
+                node.pause(random.uniform(2.0, 6.0))
+
+        self._isolate(node)
+        look(100)
+
+    # -- the network ----------------------------------------------------------------------------
+
+    def _reset(self, node: SimNode) -> None:
+        self._network.reset(node.pnn, self._other(node))
+
+    def _cut(self, node: SimNode) -> None:
+        self._network.cut(node.pnn, self._other(node))
+
+    def _cut_one_way(self, node: SimNode) -> None:
+        self._network.cut(node.pnn, self._other(node), both=False)
+
+    def _partition(self, _node: SimNode) -> None:
+        numbers = [each.pnn for each in self._cluster.nodes]
+        size = self._world.random.randrange(1, len(numbers))
+        self._network.split(self._world.random.sample(numbers, size))
+
+    def _isolate(self, node: SimNode) -> None:
+        self._network.split([node.pnn])
+
+    def _cut_line(self, _node: SimNode) -> None:
+        self._network.cut_line()
+
+    def _reject_line(self, node: SimNode) -> None:
+        self._network.reject_line(node.pnn)
+
+    def _return_to_election(self, _node: SimNode) -> None:
+        """The line is cut until vacuuming has deleted records. When it is back, the nodes elect a leader."""
+        self._network.cut_line()
+        self._world.run(LONG_CUT_S)
+        self._network.mend()
+        for node in [each for each in self._cluster.nodes if each.is_up and each.node.state.is_leader]:
+            for role in (0, 1):
+                self._cluster.tell(node, Control.SET_RECMASTERROLE, U32.pack(role))
+        self._world.run(LONG_CUT_S)
+
+    def _promote(self, node: SimNode) -> None:
+        """Move the main site while all is well. No other fault happens until all nodes know of it."""
+        cluster = self._cluster
+        if not node.is_remote or cluster.administrator is not None:
+            return
+        self.mend()
+        self._world.run(1.0)
+        if not cluster.unrest():
+            self._cluster.tell(node, Control.PROMOTE)
+            self._world.run(1.0)
+
+    def _flaky(self, node: SimNode) -> None:
+        self._network.make_flaky(node.pnn, self._other(node))
+
+    def _block(self, node: SimNode) -> None:
+        """Firewalls drop datagrams: on one host or on all, incoming, outgoing or both."""
+        random = self._world.random
+        numbers = [each.pnn for each in self._cluster.nodes]
+        hosts = numbers if random.random() < 0.4 else [node.pnn]
+        comes_in, goes_out = random.choice(((True, False), (False, True), (True, True)))
+        ways = {(one, other) for one in numbers for other in numbers if one != other}
+        self._network.block(
+            (one, other)
+            for one, other in ways
+            if (comes_in and other in hosts) or (goes_out and one in hosts)
+        )
+
+    def _wrong_mtu(self, node: SimNode) -> None:
+        """Large packets are lost: at the node's switch port, on one path, or on all paths."""
+        random, mtus = self._world.random, self._network.mtus
+        size, where = random.choice((150, 400, 1400)), random.random()
+        if where < 0.7:
+            mtus.limit_port(node.pnn, size)
+        elif where < 0.9:
+            mtus.limit([(node.pnn, self._other(node))], size)
+        else:
+            mtus.limit(permutations(self._network.nodes, 2), size)
+
+    def _forge(self, node: SimNode) -> None:
+        """For a while a stranger sends heartbeats from the address of another node.
+
+        It reads all datagrams, so its own ones name the right boot id, and it sends recorded ones again. But
+        it does not have the cluster key.
+        """
+        random, source = self._world.random, self._other(node)
+        boot = random.randrange(1, 1 << 64)
+        stranger, chance = Heartbeats(source, boot), Random(boot)
+        stranger.set_peers((node.pnn,))
+        stranger.tell(0, NOBODY, (node.pnn,), random.random() < 0.3, 1)
+        if random.random() < 0.5:
+            stranger.daemon_gone()
+
+        def speak() -> None:
+            stranger.tick(round(self._world.now_s * 1_000_000))
+            heard = self._network.recorded[node.pnn, source]
+            for target, data in stranger.take_datagrams():
+                self._network.forge(source, target, data)
+                if heard:
+                    # The boot id of the node, in the place where heartbeats name it.
+                    self._network.forge(source, target, data[:48] + heard[-1][16:24] + data[56:])
+            if old := self._network.recorded[source, node.pnn]:
+                self._network.forge(source, node.pnn, chance.choice(old))
+
+        self._world.say(f"a stranger speaks as n{source} to n{node.pnn}")
+        for number in range(random.randrange(3, 40)):
+            self._world.later(0.03 * number, speak)
+
+    def _intrude(self, node: SimNode) -> None:
+        """Hosts without the cluster key connect to a node with the address of another one.
+
+        If the node believes one of them, that one gives it the records of the other node.
+        """
+        source, state = self._other(node), node.node.state
+        self._world.say(f"strangers connect to n{node.pnn} as n{source}")
+        for stranger in intruders.strangers(source, node.pnn):
+            if intruders.is_believed(node.pnn, source, stranger):
+                for db_id in [each.db_id for each in state.databases.values() if each.is_volatile]:
+                    for key, record in node.records.tdb(db_id).traverse():
+                        if RecordHeader.unpack(record).dmaster == source:
+                            data = intruders.gift(state.generation, source, node.pnn, db_id, key)
+                            self._network.intrude(source, node.pnn, data)
+
+    def _other(self, node: SimNode) -> int:
+        return self._world.random.choice([each.pnn for each in self._cluster.nodes if each is not node])
+
+    # -- faults during a recovery --------------------------------------------------------------------
+
+    def _crash_in_recovery(self, node: SimNode) -> None:
+        victim = self._world.random.choice(self._cluster.nodes)
+        self._kill_in_recovery(node, lambda: victim)
+
+    def _crash_leader_in_recovery(self, node: SimNode) -> None:
+        def leader() -> SimNode:
+            known = node.node.state.leader
+            return self._cluster.nodes[known] if known < len(self._cluster.nodes) else node
+
+        self._kill_in_recovery(node, leader)
+
+    def _pause_in_recovery(self, node: SimNode) -> None:
+        random = self._world.random
+        victim = random.choice(self._cluster.nodes)
+        delay_s, seconds = random.uniform(0.0, WITHIN_RECOVERY_S), random.uniform(0.3, 6.0)
+        life = victim.life
+
+        def pause() -> None:
+            if victim.is_up and victim.life == life:
+                victim.pause(seconds)
+
+        self._cluster.when_recovering(lambda: self._world.later(delay_s, pause))
+        self._recover(node)
+
+    def _kill_in_recovery(self, node: SimNode, victim: Callable[[], SimNode]) -> None:
+        random = self._world.random
+        delay_s, silently = random.uniform(0.0, WITHIN_RECOVERY_S), random.random() < 0.5
+        self._cluster.when_recovering(
+            lambda: self._world.later(delay_s, lambda: self.kill(victim(), silently=silently))
+        )
+        self._recover(node)
+
+    # -- the cluster lock -----------------------------------------------------------------------------
+
+    def _unmount(self, node: SimNode) -> None:
+        self._cluster.lock.unmount(node)
+
+    def _boot_unmounted(self, node: SimNode) -> None:
+        """A node boots without its private link, and so without the cluster file system."""
+        self._restart(node)
+        if not node.is_up:
+            self._isolate(node)
+            self._cluster.lock.unmount(node)
+
+    def _rename_lock(self, node: SimNode) -> None:
+        """Restart a node with another name for the lock, because daemons read the name only when they start.
+
+        Not if the lock is the quorum: a node that starts alone could not notice that its lock is a wrong one.
+        """
+        if self._cluster.quorum is Quorum.MAJORITY:
+            self._restart(node)
+            self._cluster.lock.rename(node)
+
+    def _break_lock(self, name: str) -> None:
+        match name:
+            case "lock_lost":
+                self._cluster.lock.lose()
+            case "lock_hangs":
+                self._cluster.lock.hang()
+            case "lock_is_slow":
+                self._cluster.lock.slow_down()
+            case "lock_evicts":
+                self._cluster.lock.evict()
+            case _:
+                self._cluster.lock.refuse()

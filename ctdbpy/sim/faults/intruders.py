@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Hosts without the cluster key that connect with the address of a node, and speak as that node.
+
+Simulated links carry no TLS, so the real handshake is made here, between an intruder and a node that requires
+secure links. Only if the node believes the intruder do the intruder's packets reach its record engine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from ctdbpy.errors import HostError
+from ctdbpy.net.links.handshakes import HELLO
+from ctdbpy.net.links.tls import TlsConnection
+from ctdbpy.wire import packets
+
+#: Id and secret of the cluster key of all simulated nodes.
+KEY: Final = ("00000001", bytes(range(32)))
+#: A handshake takes one flight of the client more than this.
+_FLIGHTS_MAX: Final = 3
+
+#: Returns what a client sends next, after an answer of the node. b"": it hangs up.
+Client = Callable[[bytes], bytes]
+
+
+def with_key(key: tuple[str, bytes], own: int, other: int) -> Client:
+    """A client that has this key, and speaks as node `own` with node `other`."""
+    tls = TlsConnection([key], own, other, is_client=True)
+
+    def speak(answer: bytes) -> bytes:
+        tls.shake(answer)
+        return tls.unsent()
+
+    return speak
+
+
+def repeating(own: int, other: int) -> Client:
+    """A client without a key. It sends what node `own` once sent to node `other`."""
+    recorded: list[bytes] = []
+    node = with_key(KEY, own, other)
+
+    def record(answer: bytes) -> bytes:
+        recorded.append(node(answer))
+        return recorded[-1]
+
+    assert is_believed(other, own, record), "nodes with the key believe each other"
+    flights = iter(recorded)
+    return lambda _answer: next(flights, b"")
+
+
+def strangers(source: int, target: int) -> Iterator[Client]:
+    """One of each kind, which speaks as node `source` with node `target`."""
+    yield lambda _answer: packets.ReqKeepalive(0, target, source, 0, 0x40011, 1).encode()
+    yield with_key(("00000002", KEY[1]), source, target)
+    yield with_key((KEY[0], bytes(32)), source, target)
+    yield repeating(source, target)
+    # What the node itself has sent comes back to it.
+    yield repeating(target, source)
+
+
+def is_believed(own: int, other: int, client: Client) -> bool:
+    """Whether node `own` takes a client for node `other`, as `net.links.node_links` does if links must be secure."""
+    tls = TlsConnection([KEY], own, other, is_client=False)
+    answer = b""
+    for _ in range(_FLIGHTS_MAX):
+        try:
+            said = client(answer)
+            if not said or not (answer or said.startswith(HELLO)):
+                return False
+            tls.shake(said)
+        except HostError:
+            return False
+        if tls.is_done:
+            return True
+        answer = tls.unsent()
+    return False
+
+
+def gift(generation: int, source: int, target: int, db_id: int, key: bytes) -> bytes:
+    """What a believed intruder says: node `source` gives `target` a record, newer than all others."""
+    return packets.ReqDmaster(generation, target, source, 1, db_id, 1 << 40, target, key, bytes(8)).encode()

@@ -1,0 +1,182 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The public addresses of a simulated machine, and its address helper, as in `daemon.helpers.address_helper`.
+
+The kernel keeps addresses while the power is on. The helper removes the addresses that it has put when its
+daemon ends, and silences them when the lease on addresses ends. It pauses with its machine, but goes on
+while the daemon stalls. It never hears that another host has taken an address over, which is the worst case.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+from ctdbpy.core import effects, inputs
+from ctdbpy.sim.world import World
+
+if TYPE_CHECKING:
+    from ctdbpy.sim.machine.node import SimNode
+
+INTERFACE: Final = "pub0"
+#: How long a change of an address takes.
+DEED_S: Final = (0.0001, 0.003)
+#: How long it takes after the daemon's end until its addresses are removed.
+DROP_S: Final = (0.001, 0.01)
+#: The daemon is told of changes on the host after this time.
+SEEN_S: Final = 0.01
+
+_Deed = (
+    effects.PutAddress
+    | effects.RemoveAddress
+    | effects.HoldAnswers
+    | effects.PartFromClients
+    | effects.SilenceAddresses
+    | effects.ResumeAddresses
+)
+
+
+class SimHost:
+    """One machine's addresses. This object stays when the daemon or the machine is restarted."""
+
+    def __init__(self, world: World, node: SimNode) -> None:
+        self._world = world
+        self._node = node
+        # It has its own random numbers, so that runs without public addresses do not change.
+        self._random = Random(f"host {node.pnn} of {world.seed}")
+        #: The addresses on the interface, with their prefix lengths.
+        self.carried: dict[str, int] = {}
+        #: Those of them that the current helper has put.
+        self._held: set[str] = set()
+        #: The addresses that the helper has silenced; None if it is not silent.
+        self._silent: set[str] | None = None
+        self._free_s = 0.0
+        self._wake_s: float | None = None
+        self._is_telling = False
+        self._grants_until_s: float | None = None
+
+    @property
+    def answers(self) -> frozenset[str]:
+        """The addresses that this machine answers for now."""
+        return self.in_use if self._node.has_power and not self._node.is_paused else frozenset()
+
+    @property
+    def in_use(self) -> frozenset[str]:
+        """The addresses on the interface that are not silent."""
+        return frozenset(self.carried.keys() - (self._silent or ()))
+
+    # -- the daemon ---------------------------------------------------------------------------------
+
+    def begin(self) -> None:
+        """A daemon has started, and an address helper with it."""
+        self._held, self._silent = set(), None
+        self._wake_s = None
+        self._grants_until_s = None
+        self._is_telling = False
+        self._changed()
+
+    def daemon_gone(self) -> None:
+        """The daemon has ended, so its helper removes the addresses that it has put."""
+        held, self._held = self._held, set()
+        if not held:
+            return
+
+        def drop() -> None:
+            if self._node.has_power:
+                for address in sorted(held):
+                    self.carried.pop(address, None)
+                self._node.on_addresses(self._node)
+
+        self._world.later(self._random.uniform(*DROP_S), drop)
+
+    def power_lost(self) -> None:
+        """The machine has no power, so it has no addresses either."""
+        self._held = set()
+        self.carried.clear()
+
+    def carry_out(self, deed: _Deed) -> None:
+        """Do a deed a moment later, after those that were asked for before."""
+        now_s = self._world.now_s
+        self._free_s = max(self._free_s, now_s) + self._random.uniform(*DEED_S)
+        self._node.host_later(self._free_s - now_s, partial(self._do, deed))
+
+    def _do(self, deed: _Deed) -> None:
+        error = ""
+        match deed:
+            case effects.PutAddress(_, address, prefix):
+                left_s = self._left_s()
+                if left_s is not None and left_s <= 0:
+                    error = "the lease is over"
+                elif self.refuses(address):
+                    error = "the kernel refuses"
+                else:
+                    self.carried[address] = prefix
+                    self._held.add(address)
+                    if self._silent is not None:
+                        self._silent.add(address)
+            case effects.RemoveAddress(_, address):
+                self.carried.pop(address, None)
+                self._held.discard(address)
+            case effects.HoldAnswers() | effects.PartFromClients():
+                pass  # Simulated programs answer at once.
+            case effects.SilenceAddresses():
+                self._silent = set(self._held)
+            case effects.ResumeAddresses():
+                self._silent = None
+        if not isinstance(deed, effects.ResumeAddresses):
+            done = inputs.AddressDone(deed.deed_id, error)
+            self._node.later(0.0, lambda: self._node.step(done))
+        self.look()
+        self._changed()
+
+    def refuses(self, address: str) -> bool:
+        """True if the kernel fails to put this address: node 1 can never have the first one."""
+        first = next((each.address for each in self._node.public_addresses), "")
+        return self._node.pnn == 1 and address == first
+
+    def _changed(self) -> None:
+        self._node.on_addresses(self._node)
+        if not self._is_telling:
+            self._is_telling = True
+            self._node.host_later(SEEN_S, self._tell)
+
+    def _tell(self) -> None:
+        self._is_telling = False
+        standing = tuple(inputs.HostAddress(*each, INTERFACE) for each in sorted(self.carried.items()))
+        seen = inputs.HostSeen((inputs.LinkState(INTERFACE, True),), standing)
+        self._node.later(0.0, lambda: self._node.step(seen))
+
+    # -- the lease --------------------------------------------------------------------------------------
+
+    def want_lease(self, grace_s: float | None) -> None:
+        """Hold addresses only while there is a lease. The guard has this long to write its first one."""
+        if grace_s is None:
+            self._grants_until_s = None
+        elif self._grants_until_s is None:
+            self._grants_until_s = self._world.now_s + grace_s
+
+    def _left_s(self) -> float | None:
+        until_s: float | None = self._node.guard.hold_until_s
+        if until_s is None:
+            until_s = self._grants_until_s
+        return None if until_s is None else until_s - self._world.now_s
+
+    def look(self) -> None:
+        """Silence all addresses if the lease on them has ended; otherwise check again when it will end."""
+        left_s = self._left_s() if self._held and self._silent is None else None
+        if left_s is None:
+            return
+        if left_s <= 0:
+            self._silent = set(self._held)
+            self._world.say(f"n{self._node.pnn} silences its addresses: its lease on them is over")
+            self._node.later(0.0, lambda: self._node.step(inputs.AddressesSilenced()))
+            self._node.on_addresses(self._node)
+            return
+        wake_s = self._world.now_s + left_s
+        if self._wake_s is None or not self._world.now_s < self._wake_s <= wake_s:
+            self._wake_s = wake_s
+            self._node.host_later(left_s, self._wake)
+
+    def _wake(self) -> None:
+        self._wake_s = None
+        self.look()

@@ -1,0 +1,479 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The private network of a simulated cluster: TCP links between nodes, datagrams, and network faults.
+
+A link consists of two one-way connections, as in `net.links.node_links`. It is up while both stand, and a node that
+loses one closes both. The bytes of a connection arrive in order. If the network is cut, they are held back,
+as TCP does while it retransmits, and after a while the connection breaks. Datagrams are lost. If a daemon is
+killed, its kernel resets its connections. A machine without power sends nothing.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+from ctdbpy.core import inputs
+from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.path_mtu import PathMtus
+from ctdbpy.sim.world import World
+
+#: How soon a node tries again to connect.
+RETRY_S: Final = 0.1
+#: How long bytes and datagrams travel.
+DELAY_S: Final = (0.00005, 0.002)
+#: A connection breaks if its bytes are not acknowledged for this time (`net.links.node_links.SILENCE_MS`).
+SILENCE_S: Final = 10.0
+#: After this time without packets, a TCP keepalive finds a connection whose other end is closed.
+KEEPALIVE_S: Final = 3.0
+#: How many times a connection can send without an acknowledgement before TCP holds the bytes back.
+UNACKNOWLEDGED_MAX: Final = 10
+#: The likelihood of a loss on a flaky path. Lost datagrams never arrive, lost bytes RETRANSMISSION_S later.
+LOSS: Final = 0.3
+#: How long bytes and datagrams travel on a flaky path.
+FLAKY_DELAY_S: Final = (0.001, 0.06)
+RETRANSMISSION_S: Final = 0.2
+#: The line between two sites: how long each way takes, with how much more by chance, and how much it loses.
+LINE_DELAY_S: Final = (0.1, 0.11)
+LINE_LOSS: Final = 0.01
+#: How many heartbeats from one node to another a stranger has recorded.
+RECORDED: Final = 30
+
+
+@dataclass(slots=True, eq=False)
+class _Connection:
+    """A one-way connection from node `source` to node `target`.
+
+    out_id, in_id: The ids of its ends in the record engines of the two nodes. from_life, to_life: The `life`
+    of each node when it was made. held: Bytes that cannot be sent now.
+    """
+
+    source: int
+    target: int
+    out_id: int
+    in_id: int
+    from_life: int
+    to_life: int
+    out_open: bool = True
+    in_open: bool = True
+    last_arrival_s: float = 0.0
+    unacknowledged: int = 0
+    held: list[bytes] = field(default_factory=list)
+    held_since_s: float = 0.0
+
+
+class Network:
+    """All connections between the nodes, and the faults of the paths between them."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self.nodes: dict[int, SimNode] = {}
+        #: By (node, peer), if the node wants a link to the peer: the node's `life` when it asked for it.
+        self._wanted: dict[tuple[int, int], int] = {}
+        #: By source, then by target: the last connection, while at least one of its ends may still be open.
+        self._connections: dict[int, dict[int, _Connection]] = {}
+        #: By (node, peer), if the node's core was told that the link is up: the node's `life` then.
+        self._up: dict[tuple[int, int], int] = {}
+        #: (source, target): nothing arrives on this path.
+        self._cut: set[tuple[int, int]] = set()
+        #: (source, target): datagrams do not arrive on this path, but connections work.
+        self._blocked: set[tuple[int, int]] = set()
+        self._flaky: set[tuple[int, int]] = set()
+        self.mtus = PathMtus(world, self)
+        #: After a gap, TCP stays silent for as long again.
+        self.has_worst_backoff = False
+        #: Nodes at the remote site. They are near each other, and far from all others.
+        self.remote: frozenset[int] = frozenset()
+        #: By (node, peer): until when the node refuses connections to and from the peer.
+        self._refused_s: dict[tuple[int, int], float] = {}
+        #: By (target, source): when a datagram or a packet of the source last arrived at the target.
+        self._heard_s: dict[tuple[int, int], float] = {}
+        self._next_id = 1
+        #: By source and target: the last datagrams that arrived. A stranger can read them, too.
+        self.recorded: defaultdict[tuple[int, int], deque[bytes]] = defaultdict(
+            lambda: deque(maxlen=RECORDED)
+        )
+
+    # -- faults ---------------------------------------------------------------------------
+
+    def cut(self, one: int, other: int, *, both: bool = True) -> None:
+        """Cut the path from the first node to the second; with `both`, also the path back."""
+        self._world.say(f"cut n{one} {'<->' if both else '->'} n{other}")
+        self._cut.add((one, other))
+        if both:
+            self._cut.add((other, one))
+
+    def block(self, ways: Iterable[tuple[int, int]]) -> None:
+        """Drop datagrams from the first to the second node of each pair, as a firewall does.
+
+        Links stay up.
+        """
+        ways = sorted(ways)
+        self._world.say(f"datagrams are blocked: {', '.join(f'n{one} -> n{other}' for one, other in ways)}")
+        self._blocked |= set(ways)
+
+    def split(self, side: Iterable[int]) -> None:
+        """Cut these nodes off from all others."""
+        inside = sorted(side)
+        outside = [pnn for pnn in self.nodes if pnn not in inside]
+        self._world.say(f"split {inside} | {outside}")
+        for one in inside:
+            for other in outside:
+                self._cut |= {(one, other), (other, one)}
+
+    def site_of(self, pnn: int) -> str:
+        """The name of a node's site, "" in a cluster at one place."""
+        return "" if not self.remote else "branch" if pnn in self.remote else "home"
+
+    def cut_line(self) -> None:
+        """Cut the line between the two sites."""
+        self.split(self.remote)
+
+    def reject_line(self, pnn: int) -> None:
+        """A firewall cuts the line, and resets the connections of this node's site alone."""
+        self.cut_line()
+        for at in [each for each in self.nodes if not self._is_far(each, pnn)]:
+            for peer in [each for each in self.nodes if self._is_far(each, pnn)]:
+                self._notice_later(at, peer, self._of(at, peer) or self._of(peer, at), "reset")
+
+    def make_flaky(self, one: int, other: int) -> None:
+        """Between these two nodes, much is lost or late."""
+        self._world.say(f"the path n{one} n{other} is flaky")
+        self._flaky |= {(one, other), (other, one)}
+
+    def reset(self, one: int, other: int) -> None:
+        """Break the link between two nodes. Both notice it, and can connect again."""
+        self._world.say(f"the link n{one} n{other} breaks")
+        for at, peer in ((one, other), (other, one)):
+            self._notice_later(at, peer, self._of(one, other) or self._of(other, one), "reset")
+
+    def mend(self) -> None:
+        """Repair all paths. TCP sends the bytes that were held back after a while."""
+        if not self._cut and not self._flaky and not self._blocked and not self.mtus.limits:
+            return
+        self._world.say("the network is whole")
+        self._cut.clear()
+        self._flaky.clear()
+        self._blocked.clear()
+        self.mtus.limits.clear()
+        for connection in [each for peers in self._connections.values() for each in peers.values()]:
+            connection.unacknowledged = 0
+            if connection.held:
+                waited_s = self._world.now_s - connection.held_since_s
+                backoff_s = self._world.random.uniform(0.0, min(waited_s, 2.0))
+                self._resend_later(connection, waited_s if self.has_worst_backoff else backoff_s)
+
+    def reaches(self, source: int, target: int) -> bool:
+        """True if the target's kernel accepts a connection from the source."""
+        return self.nodes[target].is_up and not {(source, target), (target, source)} & self._cut
+
+    def linked(self, at: int) -> list[int]:
+        """The nodes to which a node has a link."""
+        return [pnn for pnn in self.nodes if self._up.get((at, pnn)) == self.nodes[at].life]
+
+    def heard(self, target: int, source: int) -> None:
+        """A datagram or a packet from `source` has arrived at `target`."""
+        self._heard_s[target, source] = self._world.now_s
+
+    def heard_s(self, target: int, source: int) -> float:
+        """When a datagram or a packet from `source` last arrived at `target`; 0 if none has."""
+        return self._heard_s.get((target, source), 0.0)
+
+    def node_crashed(self, pnn: int) -> None:
+        """A daemon has ended, and its kernel resets its connections.
+
+        Peers behind a cut path do not notice.
+        """
+        for pair in [pair for pair in self._refused_s if pair[0] == pnn]:
+            del self._refused_s[pair]
+        for connection in self._all_of(pnn):
+            peer = connection.target if connection.source == pnn else connection.source
+            self._close_end(connection, pnn)
+            if (pnn, peer) not in self._cut:
+                self._notice_later(peer, pnn, connection, "closed by the other side")
+
+    def node_silent(self, pnn: int) -> None:
+        """A machine has lost its power. Its peers still have their ends of its connections."""
+        for connection in self._all_of(pnn):
+            self._close_end(connection, pnn)
+
+    # -- connections --------------------------------------------------------------------------
+
+    def want(self, source: int, target: int) -> None:
+        """A node wants a link: connect, and try again until it is there."""
+        self._wanted[source, target] = self.nodes[source].life
+        self._refused_s.pop((source, target), None)
+        self._try(source, target)
+
+    def drop(self, source: int, target: int, reason: str, *, forget: bool) -> None:
+        """A node closes its link to another one. With `forget` it does not connect again."""
+        if forget:
+            self._wanted.pop((source, target), None)
+        self._tear_down(source, target, reason)
+
+    def refuse(self, source: int, target: int, reason: str, seconds: float) -> None:
+        """A node closes its link and refuses a new one for a while. Bytes already sent still arrive."""
+        self.collect(source)
+        self._refused_s[source, target] = self._world.now_s + seconds
+        sent = self._of(source, target)
+        wait_s = max(0.0, sent.last_arrival_s - self._world.now_s) if sent is not None else 0.0
+        life = self.nodes[source].life
+
+        def end() -> None:
+            if self.nodes[source].life == life:
+                self._tear_down(source, target, reason)
+
+        self.nodes[source].later(wait_s, end)
+
+    def _is_refused(self, one: int, other: int) -> bool:
+        now_s = self._world.now_s
+        return any(now_s < self._refused_s.get(pair, 0.0) for pair in ((one, other), (other, one)))
+
+    def _try(self, source: int, target: int, *, is_answer: bool = False) -> None:
+        node, peer = self.nodes[source], self.nodes[target]
+        if self._wanted.get((source, target)) != node.life or not node.is_up:
+            return
+        standing = self._of(source, target)
+        if standing is not None and standing.out_open and standing.from_life == node.life:
+            return
+        reachable = (source, target) not in self._cut and (target, source) not in self._cut
+        answers = peer.is_up and not peer.is_held and self._wanted.get((target, source)) == peer.life
+        reachable = self.mtus.admits(source, target) and reachable
+        if reachable and answers and not (self._refused_s and self._is_refused(source, target)):
+            self._connect(node, peer, is_answer=is_answer)
+        else:
+            node.later(RETRY_S, lambda: self._try(source, target))
+
+    def _connect(self, node: SimNode, peer: SimNode, *, is_answer: bool) -> None:
+        old = self._of(node.pnn, peer.pnn)
+        if old is not None and old.in_open and old.to_life == peer.life:
+            # The peer has not noticed yet that the old connection is gone.
+            self._tear_down(peer.pnn, node.pnn, "connected anew")
+        back = self._of(peer.pnn, node.pnn)
+        is_closing = back and back.to_life == node.life and not back.in_open and self._is_open(back, peer.pnn)
+        if is_closing and self._is_far(node.pnn, peer.pnn):
+            # A new connection cannot overtake the end of the old one, which is still on the WAN link.
+            self._tear_down(peer.pnn, node.pnn, "closed by the other side")
+        connection = _Connection(node.pnn, peer.pnn, self._next_id, self._next_id + 1, node.life, peer.life)
+        self._next_id += 2
+        self._connections.setdefault(node.pnn, {})[peer.pnn] = connection
+        node.records.add_link(connection.out_id, peer.pnn, True)
+        peer.records.add_link(connection.in_id, node.pnn, False)
+        back = self._of(peer.pnn, node.pnn)
+        if back is None or not (back.out_open and back.in_open):
+            if back is not None and self._is_open(back, peer.pnn):
+                peer.later(KEEPALIVE_S, lambda: self._notice_later(peer.pnn, node.pnn, back, "reset"))
+            # If an answer has replaced an old connection, the peer has closed its own, and retries later.
+            if not is_answer:
+                self._try(peer.pnn, node.pnn, is_answer=True)
+        elif (back.from_life, back.to_life) == (peer.life, node.life):
+            # Over a long line, a handshake takes a round trip.
+            wait_s = 2 * self._travel_s(node.pnn, peer.pnn)
+            node.later(wait_s, lambda: self._come_up(node.pnn, peer.pnn))
+            peer.later(wait_s, lambda: self._come_up(peer.pnn, node.pnn))
+
+    def _come_up(self, at: int, peer: int) -> None:
+        node = self.nodes[at]
+        out, back = self._of(at, peer), self._of(peer, at)
+        if self._up.get((at, peer)) == node.life or out is None or back is None:
+            return
+        if (out.out_open and out.from_life == node.life) and (back.in_open and back.to_life == node.life):
+            self._up[at, peer] = node.life
+            self.mtus.link_up(at, peer)
+            node.step(inputs.LinkUp(peer))
+
+    def _tear_down(self, at: int, peer: int, reason: str) -> None:
+        """A node closes its ends of both connections. The peer notices it unless the path there is cut."""
+        node = self.nodes[at]
+        ended = False
+        for connection in (self._of(at, peer), self._of(peer, at)):
+            if connection is None or not self._is_open(connection, at):
+                continue
+            ended = True
+            self._close_end(connection, at)
+            if (at, peer) not in self._cut:
+                self._notice_later(peer, at, connection, "closed by the other side")
+        if self._up.pop((at, peer), None) == node.life:
+            node.step(inputs.LinkDown(peer, reason))
+        if ended:
+            node.later(RETRY_S, lambda: self._try(at, peer))
+
+    def _notice_later(self, at: int, peer: int, connection: _Connection | None, reason: str) -> None:
+        """A moment later, a node notices that its end of a connection is closed."""
+        if connection is None or not self._is_open(connection, at):
+            return
+
+        def notice() -> None:
+            if self._is_open(connection, at):
+                self._tear_down(at, peer, reason)
+
+        self.nodes[at].later(self._world.random.uniform(*DELAY_S) + self._travel_s(at, peer), notice)
+
+    def _is_far(self, one: int, other: int) -> bool:
+        return bool(self.remote) and (one in self.remote) is not (other in self.remote)
+
+    def _travel_s(self, source: int, target: int) -> float:
+        """How long bytes travel between two sites; 0 within one, where `DELAY_S` is all."""
+        return self._world.random.uniform(*LINE_DELAY_S) if self._is_far(source, target) else 0.0
+
+    def _is_open(self, connection: _Connection, at: int) -> bool:
+        node = self.nodes[at]
+        if connection.source == at:
+            return connection.out_open and connection.from_life == node.life and node.is_up
+        return connection.in_open and connection.to_life == node.life and node.is_up
+
+    def _close_end(self, connection: _Connection, at: int) -> None:
+        node = self.nodes[at]
+        if connection.source == at and connection.out_open:
+            connection.out_open = False
+            if connection.from_life == node.life:
+                node.records.close_link(connection.out_id, "ended")
+        elif connection.target == at and connection.in_open:
+            connection.in_open = False
+            if connection.to_life == node.life:
+                node.records.close_link(connection.in_id, "ended")
+
+    def _of(self, source: int, target: int) -> _Connection | None:
+        return self._connections.get(source, {}).get(target)
+
+    def _all_of(self, pnn: int) -> list[_Connection]:
+        found = list(self._connections.get(pnn, {}).values())
+        found += [peers[pnn] for peers in self._connections.values() if pnn in peers]
+        return found
+
+    # -- bytes -----------------------------------------------------------------------------------
+
+    def collect(self, source: int) -> None:
+        """Take the bytes that a node's record engine has to send, and send them."""
+        node = self.nodes[source]
+        for connection in list(self._connections.get(source, {}).values()):
+            if not connection.out_open or connection.from_life != node.life:
+                continue
+            data = node.records.take_link(connection.out_id)
+            if data:
+                self._send(connection, data)
+
+    def _send(self, connection: _Connection, data: bytes) -> None:
+        pair = (connection.source, connection.target)
+        if self._cut and (pair in self._cut or pair[::-1] in self._cut):
+            if pair not in self._cut:
+                connection.unacknowledged += 1
+            if pair in self._cut or connection.unacknowledged > UNACKNOWLEDGED_MAX:
+                self._hold(connection, data)
+                return
+            self._hold(connection, b"")
+        elif connection.held:
+            self._hold(connection, data)
+            return
+        if self.mtus.limits and len(data) > self.mtus.limits.get(pair, len(data)):
+            self._hold(connection, data)
+            self.mtus.stalled(*pair)
+            return
+        self._transmit(connection, data)
+
+    def _transmit(self, connection: _Connection, data: bytes) -> None:
+        world, peer = self._world, self.nodes[connection.target]
+        if not peer.is_up:
+            # The machine has no power, so nothing is acknowledged.
+            self._hold(connection, data)
+            return
+        delay_s = world.random.uniform(*DELAY_S)
+        if self._flaky and (connection.source, connection.target) in self._flaky:
+            delay_s = world.random.uniform(*FLAKY_DELAY_S)
+            while world.random.random() < LOSS:
+                delay_s += RETRANSMISSION_S
+        if self._is_far(connection.source, connection.target):
+            delay_s += self._travel_s(connection.source, connection.target)
+            while world.random.random() < LINE_LOSS:
+                delay_s += RETRANSMISSION_S + 2 * LINE_DELAY_S[0]
+        arrival_s = max(connection.last_arrival_s, world.now_s + delay_s)
+        connection.last_arrival_s = arrival_s
+
+        def arrive() -> None:
+            if not connection.in_open or connection.to_life != peer.life:
+                self._notice_later(
+                    connection.source, connection.target, connection, "reset by the other side"
+                )
+                return
+            self.heard(connection.target, connection.source)
+            peer.records.feed_link(connection.in_id, data)
+            peer.work()
+
+        peer.later(arrival_s - world.now_s, arrive)
+
+    def _hold(self, connection: _Connection, data: bytes) -> None:
+        if not connection.held:
+            connection.held_since_s = since_s = self._world.now_s
+
+            def give_up() -> None:
+                if connection.held and connection.held_since_s == since_s and connection.out_open:
+                    self._tear_down(connection.source, connection.target, "timed out")
+
+            node = self.nodes[connection.source]
+            node.later(SILENCE_S + node.node.state.link_allowance_s, give_up)
+        connection.held.append(data)
+
+    def _resend_later(self, connection: _Connection, seconds: float) -> None:
+        def resend() -> None:
+            if (connection.source, connection.target) in self._cut:
+                return
+            held, connection.held = connection.held, []
+            data = b"".join(held)
+            if data and connection.out_open:
+                self._send(connection, data)
+
+        self._world.later(seconds, resend)
+
+    def intrude(self, source: int, target: int, data: bytes) -> None:
+        """Somebody whom `target` takes for `source` sends it packets."""
+        connection, peer = self._of(source, target), self.nodes[target]
+
+        def arrive() -> None:
+            if connection is not None and connection.in_open and connection.to_life == peer.life:
+                peer.records.feed_link(connection.in_id, data)
+                peer.work()
+
+        peer.later(0.0, arrive)
+
+    # -- datagrams -------------------------------------------------------------------------------
+
+    def send_datagrams(self, source: int, datagrams: list[tuple[int, bytes]]) -> None:
+        """Send datagrams. They arrive a little later, in any order with earlier ones, or are lost."""
+        world = self._world
+        arriving: list[tuple[int, int, bytes]] = []
+        for target, data in datagrams:
+            peer = self.nodes[target]
+            if (source, target) in self._cut or (source, target) in self._blocked or not peer.is_up:
+                continue
+            if self._flaky and (source, target) in self._flaky:
+                if world.random.random() >= LOSS:
+                    self._arrive_later(source, [(target, peer.life, data)], FLAKY_DELAY_S)
+            elif self._is_far(source, target):
+                if world.random.random() >= LINE_LOSS:
+                    self._arrive_later(source, [(target, peer.life, data)], LINE_DELAY_S)
+            else:
+                arriving.append((target, peer.life, data))
+        if arriving:
+            self._arrive_later(source, arriving, DELAY_S)
+
+    def forge(self, source: int, target: int, data: bytes) -> None:
+        """A stranger sends `target` a datagram with the address of `source`."""
+        peer = self.nodes[target]
+        if peer.is_up:
+            peer.guard_hears(source, data)
+
+    def _arrive_later(
+        self, source: int, datagrams: list[tuple[int, int, bytes]], delay_s: tuple[float, float]
+    ) -> None:
+        world = self._world
+
+        def arrive() -> None:
+            for target, life, data in datagrams:
+                self.recorded[source, target].append(data)
+                peer = self.nodes[target]
+                if peer.life == life and peer.is_up:
+                    self.heard(target, source)
+                    peer.guard_hears(source, data)
+
+        world.later(world.random.uniform(*delay_s), arrive)

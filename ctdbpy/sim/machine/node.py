@@ -1,0 +1,552 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""One simulated node: the real core, the real record engine, and a pump that connects them to the simulation.
+
+A node can crash (the others notice at once), lose power (they notice that it is silent), be slow, and boot
+again with what its disk holds. If it is *paused*, its whole machine does nothing. If it is *stalled*, only
+its daemon does nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from math import inf
+from random import Random
+from typing import TYPE_CHECKING
+
+from ctdbpy.core import inputs
+from ctdbpy.core.dispatch import carry_out
+from ctdbpy.core.effects import SendMessage
+from ctdbpy.core.node import Node
+from ctdbpy.core.quorum import parse_agreement
+from ctdbpy.core.state import FoundDatabase, NodeConfig, Quorum
+from ctdbpy.engine import engine as upcalls
+from ctdbpy.sim.machine.addresses import SimHost
+from ctdbpy.sim.machine.disks import SharedDisk, SimDiskHeartbeat
+from ctdbpy.sim.machine.guards import EVENT_DELAY_S, SimGuard
+from ctdbpy.sim.machine.jobs import MemoryWorkers
+from ctdbpy.sim.machine.node_host import SimNodeHost
+from ctdbpy.sim.machine.records import LocalDisk, MemoryRecords
+from ctdbpy.sim.machine.watchdogs import SimWatchdog
+from ctdbpy.sim.world import World
+from ctdbpy.wire import packets
+from ctdbpy.wire.constants import BROADCAST_CONNECTED
+from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_RECONFIGURE
+from ctdbpy.wire.tunables import Tunables
+
+if TYPE_CHECKING:
+    from ctdbpy.sim.machine.locks import ClusterLock
+    from ctdbpy.sim.machine.network import Network
+    from ctdbpy.sim.machine.power import PowerSwitch
+
+#: The version that nodes report, and that of a node that is upgraded before the others.
+VERSION = (4, 17)
+NEWER = (4, 22)
+#: How long a machine takes to boot. No virtual time passes for it, but with each boot all wall clocks are set
+#: ahead by this time.
+BOOT_S = 60.0
+#: How wrong a node's wall clock can be.
+CLOCK_ERROR_S = (-2.0, 2.0)
+#: How long one turn of a slow daemon takes.
+SLOW_TURN_S = (0.01, 0.05)
+
+
+class SimNode:
+    """A node of a simulated cluster."""
+
+    def __init__(
+        self,
+        world: World,
+        network: Network,
+        lock: ClusterLock,
+        pnn: int,
+        addresses: list[str],
+        tunables: Tunables,
+        quorum: Quorum | None,
+        public_addresses: tuple[inputs.PublicAddress, ...] = (),
+        switch: PowerSwitch | None = None,
+        watchdog_s: float = 0.0,
+        shared_disk: SharedDisk | None = None,
+    ) -> None:
+        """With a `switch` or a watchdog lost nodes are fenced.
+
+        If `quorum` is None, it follows from the number of nodes.
+        """
+        self.world = world
+        self.network = network
+        self.pnn = pnn
+        self.is_up = False
+        self.is_paused = False
+        self.has_power = False
+        #: The daemon does nothing. Its machine, its child processes and its clients go on.
+        self.is_stalled = False
+        self.life = 0
+        self.records: MemoryRecords
+        self.node: Node
+        self.workers: MemoryWorkers
+        self.guard: SimGuard
+        self._quorum = quorum
+        #: The node was removed from the nodes file, so checkers do not expect it to run.
+        self.is_removed = False
+        #: Called when this node has booted, when its daemon has ended, and when it has completed a recovery
+        #: as leader.
+        self.on_boot: Callable[[SimNode], None] = lambda _node: None
+        self.on_end: Callable[[SimNode], None] = lambda _node: None
+        self.on_recovered: Callable[[SimNode], None] = lambda _node: None
+        #: Called when this node has been told a new agreement and is about to write it to its disk.
+        self.on_agreement: Callable[[SimNode], None] = lambda _node: None
+        #: Called when this node's guard reports that the daemon of another node has ended.
+        self.on_goodbye: Callable[[SimNode, int], None] = lambda _node, _pnn: None
+        #: Called when the public addresses that this machine answers for have changed.
+        self.on_addresses: Callable[[SimNode], None] = lambda _node: None
+        #: Called when the daemon has a public address removed.
+        self.on_removal: Callable[[SimNode, str], None] = lambda _node, _address: None
+        #: Runs the event `monitor` with this id. None: it ends well at once.
+        self.check_service: Callable[[SimNode, int], None] | None = None
+        #: When the daemon last took a step while it was suspended, banned or stopped.
+        self.out_of_service_s = -inf
+        #: Called when this node has looked how long the shared disk takes.
+        self.on_disk: Callable[[SimNode], None] = lambda _node: None
+        self.version = VERSION
+        self.public_addresses = public_addresses
+        self.host = SimHost(world, self)
+        #: The nodes file: by pnn, "" for a deleted node.
+        self.addresses = addresses
+        self.switch = switch
+        self.watchdog = SimWatchdog(world, self, watchdog_s) if watchdog_s else None
+        self._shared_disk = shared_disk
+        self.disk: SimDiskHeartbeat | None = None
+        self._lock = lock
+        self._node_host = SimNodeHost(self, lock)
+        # It has its own random numbers, so that runs without new agreements do not change.
+        self.disk_random = Random(f"disk {pnn} of {world.seed}")
+        self._tunables = tunables
+        self.local_disk = LocalDisk()
+        #: The agreement on this node's disk: what nodes need in order to serve.
+        self.agreement = ""
+        self._wake_s: float | None = None
+        self._core_due_s: float | None = None
+        # Calls that wait until the machine, or its daemon, goes on.
+        self._machine_held: list[Callable[[], None]] = []
+        self._daemon_held: list[Callable[[], None]] = []
+        self._slow_until_s = 0.0
+        self._clock_error_s = 0.0
+        self._held_s = 0.0
+        self._held_since_s = 0.0
+        self._pending: list[inputs.Input] = []
+        self._is_busy = False
+        #: By client id: delivers bytes to the local program.
+        self.on_client: dict[int, Callable[[bytes], None]] = {}
+
+    # -- life ---------------------------------------------------------------------------
+
+    def boot(self) -> None:
+        """Start the daemon and its guard."""
+        # Peers may still have connections to the machine before its restart. The new kernel resets them.
+        self.network.node_crashed(self.pnn)
+        self.life += 1
+        self.world.boots += 1
+        self.is_up = self.has_power = True
+        self.is_paused = self.is_stalled = False
+        self._slow_until_s = 0.0
+        self._machine_held.clear()
+        self._daemon_held.clear()
+        self._wake_s = self._core_due_s = None
+        self.on_client.clear()
+        self.records = MemoryRecords(self.pnn, self.local_disk.databases)
+        found = tuple(FoundDatabase(name) for name in sorted(self.local_disk.databases))
+        config = NodeConfig(
+            self.pnn,
+            self.nodes_file(),
+            self._tunables,
+            databases=found,
+            history=self.local_disk.history,
+            public_addresses=self.public_addresses,
+            quorum=self.wanted_quorum,
+            agreement=parse_agreement(self.agreement),
+            cluster_lock="simulated" if self._has_lock or self._lock.is_beside_majority else "",
+            fences=self.switch is not None,
+            watchdog_ms=round(self.watchdog.time_s * 1000) if self.watchdog is not None else 0,
+            version=self.version,
+        )
+        self.node = Node(config, self.records)
+        error_s = self.world.random.uniform(*CLOCK_ERROR_S)
+        # With a cluster lock, generations follow the wall clocks, so these must be right: docs/decisions/005.
+        self._clock_error_s = 0.0 if self._has_lock else error_s
+        for each in self.network.nodes.values():
+            if each.is_up:
+                each.count_boots(self.world.boots * BOOT_S)
+        self.workers = MemoryWorkers(self)
+        self.records.listen_for_core(SRVID_HEARTBEAT)
+        self.guard = SimGuard(self.world, self)
+        self.on_boot(self)
+        self.world.say(f"n{self.pnn} boots")
+        if self.public_addresses:
+            self.host.begin()
+        if self._shared_disk is not None:
+            self.disk = SimDiskHeartbeat(self.world, self, self._shared_disk)
+        self.step(inputs.Started())
+        self.records.on_tunables = self.guard.set_limits
+        if self.disk is not None:
+            self.disk.begin()
+
+    def nodes_file(self) -> tuple[inputs.NodeAddress, ...]:
+        return tuple(
+            inputs.NodeAddress(
+                pnn,
+                address or "0.0.0.0",
+                deleted=not address,
+                site=self.network.site_of(pnn),
+                is_remote=pnn in self.network.remote,
+            )
+            for pnn, address in enumerate(self.addresses)
+        )
+
+    @property
+    def is_fenced(self) -> bool:
+        """True if the others go on without this node only when it is off."""
+        return self.switch is not None or self.watchdog is not None
+
+    @property
+    def is_remote(self) -> bool:
+        """True if it is not at the main site, now or when it last ran."""
+        return self.node.state.own.is_remote if self.life else self.pnn in self.network.remote
+
+    @property
+    def _has_lock(self) -> bool:
+        return self._quorum in (None, Quorum.LOCK)
+
+    @property
+    def wanted_quorum(self) -> Quorum:
+        """The quorum in this node's files; if none was given, that of `quorum = auto` with a cluster lock."""
+        if self._quorum is not None:
+            return self._quorum
+        main = [line for line in self.nodes_file() if not line.deleted and not line.is_remote]
+        return Quorum.MAJORITY if len(main) > 2 else Quorum.LOCK
+
+    @property
+    def quorum(self) -> Quorum:
+        """The quorum that this node has agreed to, now or when it last ran."""
+        return self.node.state.quorum if self.life else self.wanted_quorum
+
+    def jump_clock(self, seconds: float) -> None:
+        """Set the wall clock ahead or back, as ntpd or an administrator does."""
+        self.world.say(f"the clock of n{self.pnn} jumps by {seconds:.0f} s")
+        # The kernel's clock does not go back further than to 1970.
+        offset_s = max(self.node.state.wall_offset_s + seconds, 1.0 - self.world.now_s)
+        self.later(0.0, lambda: self.step(inputs.ClockSet(offset_s)))
+
+    def count_boots(self, offset_s: float) -> None:
+        """Let the time of all boots have passed for this node (`BOOT_S`). This is no jump of its clock."""
+        state = self.node.state
+        jumped_s = state.wall_offset_s - state.config.wall_offset_s
+        state.config = replace(state.config, wall_offset_s=offset_s + self._clock_error_s)
+        state.wall_offset_s = state.config.wall_offset_s + jumped_s
+
+    def crash(self, what: str = "crashes") -> None:
+        """Kill the daemon. The kernel closes its connections."""
+        self.world.say(f"n{self.pnn} {what}")
+        self.network.node_crashed(self.pnn)
+        self.guard.daemon_gone()
+        self.host.daemon_gone()
+        if self.disk is not None:
+            self.disk.daemon_gone()
+        self._end(silently=False)
+
+    def power_off(self) -> None:
+        """Cut the power. The other nodes only notice that this one is silent."""
+        self.world.say(f"n{self.pnn} loses power")
+        self.network.node_silent(self.pnn)
+        self.has_power = False
+        self.host.power_lost()
+        self.on_addresses(self)
+        self._end(silently=True)
+
+    def switch_off(self) -> None:
+        """Cut the power, whether the daemon runs or not."""
+        if self.is_up:
+            self.power_off()
+        else:
+            self.has_power = False
+            self.host.power_lost()
+            self.on_addresses(self)
+
+    def _end(self, *, silently: bool) -> None:
+        self.is_up = False
+        self._pending.clear()
+        self._lock.node_gone(self, silently=silently)
+        self.on_end(self)
+
+    # -- paused, stalled and slow ---------------------------------------------------------
+
+    @property
+    def is_held(self) -> bool:
+        """True while the daemon does nothing, because it is stalled or its machine is paused."""
+        return self.is_paused or self.is_stalled
+
+    @property
+    def ran_s(self) -> float:
+        """The virtual time without the time in which this node was paused or stalled."""
+        now_s = self.world.now_s
+        return now_s - self._held_s - (now_s - self._held_since_s if self.is_held else 0.0)
+
+    def pause(self, seconds: float) -> None:
+        """Pause the whole machine. Everything that would happen on it happens afterwards."""
+        if self.is_paused:
+            return
+        self.world.say(f"n{self.pnn} pauses for {seconds:.3f} s")
+        self._begin_hold()
+        self.is_paused = True
+        self.on_addresses(self)
+        self._after(seconds, self._go_on)
+
+    def stall(self, seconds: float) -> None:
+        """Stall the daemon. Its guard, its child processes and its clients go on."""
+        if self.is_stalled:
+            return
+        self.world.say(f"n{self.pnn} stalls for {seconds:.3f} s")
+        self._begin_hold()
+        self.is_stalled = True
+        self._after(seconds, self._end_stall)
+
+    def slow_down(self, seconds: float) -> None:
+        """For a while, the daemon's turns and its workers' jobs take long."""
+        self.world.say(f"n{self.pnn} is slow for {seconds:.3f} s")
+        self._slow_until_s = self.world.now_s + seconds
+
+    @property
+    def is_slow(self) -> bool:
+        return self.world.now_s < self._slow_until_s
+
+    def _begin_hold(self) -> None:
+        if not self.is_held:
+            self._held_since_s = self.world.now_s
+
+    def _end_hold(self) -> None:
+        if not self.is_held:
+            self._held_s += self.world.now_s - self._held_since_s
+
+    def _go_on(self) -> None:
+        self.world.say(f"n{self.pnn} goes on")
+        self.is_paused = False
+        self._end_hold()
+        self.on_addresses(self)
+        self.guard.resume()
+        held, self._machine_held = self._machine_held, []
+        for act in held:
+            act()
+
+    def _end_stall(self) -> None:
+        if self.is_paused:
+            self._machine_held.append(self._end_stall)
+            return
+        self.world.say(f"n{self.pnn} stalls no more")
+        self.is_stalled = False
+        self._end_hold()
+        self._take_turn()
+
+    def _take_turn(self) -> None:
+        held, self._daemon_held = self._daemon_held, []
+        for act in held:
+            act()
+
+    # -- time -----------------------------------------------------------------------------
+
+    def _after(self, seconds: float, act: Callable[[], None]) -> None:
+        """Call `act` after this virtual time, even if the machine is paused. Not if the daemon has ended."""
+        life = self.life
+
+        def happen() -> None:
+            if self.life == life and self.is_up:
+                act()
+
+        self.world.later(seconds, happen)
+
+    def host_later(self, seconds: float, act: Callable[[], None]) -> None:
+        """Call `act` on this machine after this time. If it is paused then, call it when the pause is over.
+
+        If the daemon has ended since, the call is dropped.
+        """
+        life = self.life
+
+        def happen() -> None:
+            if self.life != life or not self.is_up:
+                return
+            if self.is_paused:
+                self._machine_held.append(act)
+            else:
+                act()
+
+        self.world.later(seconds, happen)
+
+    def later(self, seconds: float, act: Callable[[], None]) -> None:
+        """Call `act` in this node's daemon, as `host_later`.
+
+        If the daemon is stalled then, call it afterwards.
+        """
+        life = self.life
+
+        def happen() -> None:
+            if self.life != life or not self.is_up:
+                return
+            if self.is_paused:
+                self._machine_held.append(happen)
+            elif self.is_stalled:
+                self._daemon_held.append(act)
+            elif self.world.now_s < self._slow_until_s:
+                if not self._daemon_held:
+                    turn_s = self.world.random.uniform(*SLOW_TURN_S)
+                    self.world.later(turn_s, self._slow_turn(life))
+                self._daemon_held.append(act)
+            else:
+                act()
+
+        self.world.later(seconds, happen)
+
+    def _slow_turn(self, life: int) -> Callable[[], None]:
+        def turn() -> None:
+            if self.life != life or not self.is_up or self.is_stalled:
+                return
+            if self.is_paused:
+                self._machine_held.append(self._take_turn)
+            else:
+                self._take_turn()
+
+        return turn
+
+    def guard_hears(self, source: int, data: bytes) -> None:
+        """A datagram has arrived at this machine."""
+        if self.is_paused:
+            guard = self.guard
+            self._machine_held.append(lambda: guard.hear(source, data))
+        else:
+            self.guard.hear(source, data)
+
+    @property
+    def peers(self) -> tuple[int, ...]:
+        """The other nodes of the nodes file."""
+        return tuple(node.pnn for node in self.node.state.others())
+
+    @property
+    def heartbeat_limits(self) -> tuple[int, int, int, int]:
+        """For `Heartbeats.set_limits`: interval, limit, stall limit, limit without a guard; times in us."""
+        values = self.node.state.tunables
+        unguarded_s = 2 * values.keepalive_interval * (values.keepalive_limit + 1)
+        interval_us, stall_us = values.heartbeat_interval * 1000, values.stall_limit * 1000
+        return interval_us, values.heartbeat_limit, stall_us, unguarded_s * 1_000_000
+
+    # -- the pump --------------------------------------------------------------------------
+
+    def step(self, happened: inputs.Input) -> None:
+        """Give the core an input, carry out its effects, and move bytes.
+
+        Does nothing if the node is not up.
+        """
+        if not self.is_up:
+            return
+        self._pending.append(happened)
+        self.work()
+
+    def work(self) -> None:
+        """Run the core and the engine until both have nothing to do, then send their output."""
+        if self._is_busy or not self.is_up:
+            return
+        self._is_busy = True
+        try:
+            self._work()
+        finally:
+            self._is_busy = False
+
+    def _work(self) -> None:
+        now_s = self.world.now_s
+        if self.records.look_at_lease(self.guard.lease_is_over()):
+            # The lease is checked before any packet is handled, as the real poller does.
+            self.guard.expired()
+        while True:
+            while self._pending:
+                for effect in self.node.step(now_s, self._pending.pop(0)):
+                    carry_out(effect, self.records, self._node_host)
+                    if isinstance(effect, SendMessage):
+                        self._look_at_message(effect)
+                self._core_due_s = self.node.deadline_s
+                self.node.validate()
+                if self.node.state.lease.suspended or self.node.state.is_inactive:
+                    self.out_of_service_s = now_s
+            self.records.run(now_s)
+            taken = self.records.take_upcalls()
+            for kind, number, second, data in taken:
+                self._take_upcall(kind, number, second, data)
+            if not self._pending and not taken:
+                break
+        self.network.collect(self.pnn)
+        for client_id, deliver in list(self.on_client.items()):
+            data = self.records.take_client(client_id)
+            if data:
+                deliver(data)
+        self._set_timer()
+
+    def _set_timer(self) -> None:
+        # The core's deadline changes only in its steps, so the last known one is right.
+        due_s, engine_s = self._core_due_s, self.records.deadline_s
+        if due_s is None or (engine_s is not None and engine_s < due_s):
+            due_s = engine_s
+        if due_s is None:
+            return
+        wake_s = max(due_s, self.world.now_s + 1e-6)
+        if self._wake_s is not None and self.world.now_s < self._wake_s <= wake_s:
+            return
+        self._wake_s = wake_s
+        self.later(wake_s - self.world.now_s, self._wake)
+
+    def _wake(self) -> None:
+        if self._wake_s is not None and self._wake_s <= self.world.now_s:
+            self._wake_s = None
+        if self._core_due_s is not None and self._core_due_s <= self.world.now_s:
+            self.step(inputs.TimeElapsed())
+        else:
+            self.work()
+
+    def _take_upcall(self, kind: int, number: int, second: int, data: bytes) -> None:
+        match kind:
+            case upcalls.CLIENT_CONTROL | upcalls.NODE_CONTROL | upcalls.NODE_REPLY | upcalls.KEEPALIVE:
+                self._take_packet(kind, number, packets.decode(data))
+            case upcalls.MESSAGE if second == SRVID_HEARTBEAT:
+                delay_s = self.world.random.uniform(*EVENT_DELAY_S)
+                self.host_later(delay_s, lambda: self.guard.hear(number, data, by_link=True))
+            case upcalls.MESSAGE:
+                self._pending.append(inputs.MessageArrived(number, second, data))
+            case upcalls.CLIENT_CLOSED:
+                self.on_client.pop(number, None)
+                self._pending.append(inputs.ClientGone(number, data.decode()))
+            case upcalls.LINK_CLOSED:
+                pass
+            case upcalls.COMPLAINT:
+                self._pending.append(inputs.RecordsComplained(data.decode(), number, second, data.decode()))
+            case upcalls.TRAVERSE_END:
+                self._pending.append(inputs.TraverseEnded(second, number))
+            case upcalls.REVOKE:
+                key, nodes, buffer = upcalls.unpack_revoke(data)
+                self._pending.append(inputs.RevokeWanted(number, key, buffer, nodes))
+            case _:
+                raise AssertionError(
+                    f"unexpected upcall {kind}: in a simulation no other program holds locks"
+                )
+
+    def _take_packet(self, kind: int, number: int, packet: packets.Packet) -> None:
+        match packet:
+            case packets.ReqControl():
+                if kind == upcalls.CLIENT_CONTROL:
+                    self._pending.append(inputs.ClientControlArrived(number, packet))
+                else:
+                    self._pending.append(inputs.NodeControlArrived(number, packet))
+            case packets.ReplyControl():
+                self._pending.append(inputs.ReplyArrived(number, packet))
+            case packets.ReqKeepalive():
+                self._pending.append(inputs.KeepaliveArrived(number, packet.version, packet.uptime_s))
+            case _:
+                raise AssertionError(f"unexpected packet {packet}")
+
+    def _look_at_message(self, message: SendMessage) -> None:
+        """The leader ends each recovery with this message to all."""
+        if message.srvid == SRVID_RECONFIGURE and message.destnode == BROADCAST_CONNECTED:
+            self.on_recovered(self)

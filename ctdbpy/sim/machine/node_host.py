@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What the core of a simulated node asks of its machine: `core.dispatch` calls one method for each effect."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from ctdbpy.core import effects, inputs
+from ctdbpy.wire.structures import ConfigurationReport
+
+if TYPE_CHECKING:
+    from ctdbpy.sim.machine.locks import ClusterLock
+    from ctdbpy.sim.machine.node import SimNode
+
+#: How long a small file takes until it is on the disk.
+WRITE_S: Final = (0.0005, 0.01)
+
+
+class SimNodeHost:
+    """The simulator's `core.dispatch.Host`."""
+
+    def __init__(self, node: SimNode, lock: ClusterLock) -> None:
+        self._node = node
+        self._lock = lock
+
+    @property
+    def version(self) -> int:
+        major, minor = self._node.version
+        return major << 16 | minor
+
+    def log(self, level: int, text: str) -> None:
+        """Keep it in the trace if an administrator would read it."""
+        if level <= effects.LogLevel.NOTICE:
+            self._node.world.say(f"n{self._node.pnn} {text}")
+
+    def defect(self, _what: str, error: Exception) -> None:
+        """End the run."""
+        raise error
+
+    def set_log_level(self, level: int) -> None:
+        """The trace has one level."""
+
+    def kill_process(self, pid: int) -> None:
+        """Kill a program that holds a record."""
+        self._node.host_later(0.0, lambda: self._node.workers.kill(pid))
+
+    # -- other nodes --------------------------------------------------------------------------
+
+    def connect(self, pnn: int, _address: str) -> None:
+        """Keep a link to this node, and watch its heartbeats."""
+        self._node.guard.watch(self._node.peers)
+        self._node.network.want(self._node.pnn, pnn)
+
+    def disconnect(self, effect: effects.Disconnect) -> None:
+        """End the link to a node."""
+        node = self._node
+        if effect.forget:
+            node.guard.watch(node.peers)
+        if effect.refused_s:
+            node.network.refuse(node.pnn, effect.pnn, effect.reason, effect.refused_s)
+        else:
+            node.network.drop(node.pnn, effect.pnn, effect.reason, forget=effect.forget)
+
+    def update_guard(self, effect: effects.UpdateGuard) -> None:
+        """Tell the guard and the disk heartbeat what has changed."""
+        self._node.guard.tell(effect)
+        if self._node.disk is not None:
+            self._node.disk.tell(still=effect.still)
+
+    def take_lock(self, effect: effects.TakeLock) -> None:
+        """Try for the cluster lock."""
+        self._lock.take(self._node, effect.attempt, only_look=effect.only_look)
+
+    def write_lock_value(self, effect: effects.WriteLockValue) -> None:
+        """Store a generation in the cluster lock."""
+        self._lock.write(self._node, effect.attempt, effect.generation)
+
+    def drop_lock(self, attempt: int) -> None:
+        """Release the cluster lock, or stop trying for it."""
+        self._lock.drop(self._node, attempt)
+
+    def fence(self, effect: effects.Fence) -> None:
+        """Have the power switch turn a node off."""
+        assert self._node.switch is not None
+        self._node.switch.fence(self._node, effect)
+
+    def stop_fence(self, pnn: int) -> None:
+        """Give up turning a node off."""
+        assert self._node.switch is not None
+        self._node.switch.stop(self._node, pnn)
+
+    def check_fence(self, effect: effects.CheckFence) -> None:
+        """Ask the power switch whether a node is on."""
+        assert self._node.switch is not None
+        self._node.switch.check(self._node, effect)
+
+    def disconnect_storage(self, effect: effects.DisconnectStorage) -> None:
+        raise AssertionError("simulated nodes have no storage driver")
+
+    def release_node(self, effect: effects.ReleaseNode) -> None:
+        raise AssertionError("simulated nodes have no storage driver")
+
+    def probe_storage(self) -> None:
+        raise AssertionError("simulated nodes have no storage driver")
+
+    # -- databases ------------------------------------------------------------------------------
+
+    def start_job(self, job: effects.StartJob) -> None:
+        """Give a job to the workers."""
+        self._node.workers.start(job, self._node.world.now_s)
+
+    def stop_job(self, job_id: int) -> None:
+        """Drop what is still to come from a job."""
+        self._node.workers.stop(job_id)
+
+    def hold_job(self, job_id: int, *, held: bool) -> None:
+        """Pause a job's answers, or let them come again."""
+        self._node.workers.hold(job_id, held=held)
+
+    def set_health(self, name: str, reason: str) -> None:
+        """Simulated databases are healthy after each start."""
+
+    # -- event scripts and addresses --------------------------------------------------------------
+
+    def run_event(self, effect: effects.RunEvent) -> None:
+        """The event `monitor` checks the simulated service. Every other event ends well at once."""
+        if effect.name == "monitor" and self._node.check_service is not None:
+            self._node.check_service(self._node, effect.event_id)
+        else:
+            self._answer(inputs.EventEnded(effect.event_id, 0))
+
+    def stop_event(self, event_id: int) -> None:
+        """A simulated event runs to its end all the same."""
+
+    def tell_administrator(self, event: str, facts: tuple[tuple[str, str], ...]) -> None:
+        """Nobody reads notifications of a simulation."""
+
+    def change_addresses(self, effect: effects.AddressEffect) -> None:
+        """Put or remove an address. Announcements and connections of clients are not simulated."""
+        if isinstance(effect, effects.RemoveAddress):
+            self._node.on_removal(self._node, effect.address)
+        match effect:
+            case effects.PutAddress() | effects.RemoveAddress():
+                self._node.host.carry_out(effect)
+            case effects.HoldAnswers() | effects.PartFromClients():
+                self._node.host.carry_out(effect)
+            case effects.SilenceAddresses() | effects.ResumeAddresses():
+                self._node.host.carry_out(effect)
+            case effects.AnnounceAddress() | effects.StopAnnouncing():
+                pass
+            case effects.SendTickles() | effects.PausePrograms():
+                pass
+
+    def tell_service_manager(self, text: str, *, ready: bool) -> None:
+        """No service manager runs."""
+
+    def exit(self, effect: effects.Exit) -> None:
+        """End the daemon."""
+        self._node.later(0.0, lambda: self._node.crash(f"exits: {effect.reason}"))
+
+    # -- files ----------------------------------------------------------------------------------
+
+    def read_file(
+        self, effect: effects.ReadNodes | effects.ReadPublicAddresses | effects.ReadHomeNodes
+    ) -> None:
+        """Answer at once with what the node's files say."""
+        node = self._node
+        match effect:
+            case effects.ReadNodes(read_id):
+                self._answer(inputs.NodesRead(read_id, node.nodes_file(), "", node.wanted_quorum))
+            case effects.ReadPublicAddresses(read_id):
+                self._answer(inputs.PublicAddressesRead(read_id, node.public_addresses))
+            case effects.ReadHomeNodes(read_id):
+                self._answer(inputs.HomeNodesRead(read_id, ()))
+
+    def look_at_configuration(self, effect: effects.LookAtConfiguration) -> None:
+        """Every configuration is right."""
+        self._answer(inputs.ConfigurationSeen(effect.look_id, ConfigurationReport(0).pack()))
+
+    def look_at_scripts(self, look_id: int, event: str) -> None:
+        """There are no scripts."""
+        self._answer(inputs.ScriptsSeen(look_id, None))
+
+    def give_keys(self, effect: effects.GiveKeys) -> None:
+        """Simulated links are not encrypted, so no node gets keys by them."""
+        self._answer(inputs.KeysGiven(effect.give_id, error="the link is not secure"))
+
+    def change_keys(self, effect: effects.ChangeKeys) -> None:
+        """Use the keys with these ids."""
+        self._answer(inputs.KeysRead(effect.ids))
+        self._answer(inputs.KeysChanged(effect.change_id))
+
+    def renew_link(self, effect: effects.RenewLink) -> None:
+        """Simulated links have no key."""
+        self._answer(inputs.LinkRenewed(effect.renew_id, "the link is not secure"))
+
+    def keep_agreement(self, keep_id: int, text: str) -> None:
+        """Write what the nodes have agreed on; it is on the disk a moment later."""
+        node = self._node
+
+        def write() -> None:
+            node.agreement = text
+            self._answer(inputs.AgreementKept(keep_id))
+
+        node.host_later(node.disk_random.uniform(*WRITE_S), write)
+        node.on_agreement(node)
+
+    def keep_history(self, effect: effects.KeepHistory) -> None:
+        """Write the history file; it is on the disk a moment later, unless that is full."""
+        node = self._node
+
+        def write() -> None:
+            error = "no space left on device" if node.workers.is_disk_full else ""
+            if not error:
+                node.local_disk.history = effect.text
+            self._answer(inputs.HistoryKept(effect.keep_id, error))
+
+        node.host_later(node.disk_random.uniform(*WRITE_S), write)
+
+    def list_kept_copies(self, effect: effects.ListKeptCopies) -> None:
+        """No simulated administrator dismisses a kept copy."""
+        self._answer(inputs.KeptCopiesListed(effect.list_id, tuple(self._node.local_disk.kept)))
+
+    def _answer(self, answer: inputs.Input) -> None:
+        self._node.later(0.0, lambda: self._node.step(answer))

@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The watchdog of a simulated machine. It acts by itself: also while the machine is paused."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+from ctdbpy.sim.world import World
+
+if TYPE_CHECKING:
+    from ctdbpy.sim.machine.node import SimNode
+
+#: A machine that was reset boots within this time.
+BOOT_S: Final = (2.0, 8.0)
+
+
+class SimWatchdog:
+    """Resets its node's machine if it is not fed for `time_s`."""
+
+    def __init__(self, world: World, node: SimNode, time_s: float) -> None:
+        self._world = world
+        self._node = node
+        self.time_s = time_s
+        self._random = Random(f"watchdog {node.pnn} of {world.seed}")
+        self._due_s: float | None = None
+        #: Number of resets so far.
+        self.resets = 0
+
+    def feed(self) -> None:
+        """Arm it, or put the reset off."""
+        is_armed = self._due_s is not None
+        self._due_s = self._world.now_s + self.time_s
+        if not is_armed:
+            self._world.later(self.time_s, self._look)
+
+    def disarm(self) -> None:
+        """The daemon has shut down in the orderly way."""
+        self._due_s = None
+
+    def _look(self) -> None:
+        if self._due_s is None:
+            return
+        left_s = self._due_s - self._world.now_s
+        if left_s > 0:
+            self._world.later(left_s, self._look)
+            return
+        self._due_s = None
+        if not self._node.has_power:
+            return
+        self.resets += 1
+        self._world.say(f"n{self._node.pnn} is reset by its watchdog")
+        self._node.switch_off()
+        life = self._node.life
+        delay_s = self._random.uniform(*BOOT_S)
+        self._world.later(
+            delay_s, lambda: self._node.boot() if self._node.life == life and not self._node.is_up else None
+        )

@@ -1,0 +1,161 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Simulated programs that hold the chain lock of one record while they use another database.
+
+smbd does that in every open: it holds the file's record of locking.tdb while it changes records of other
+databases, or commits a transaction. A freeze of the first database waits until it is done.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ctdbpy.sim.checkers.history import History
+from ctdbpy.sim.checkers.invariants import Checker
+from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.workloads.clients import FROZEN_RETRY_S, Client, OnChange, Program
+from ctdbpy.sim.workloads.transactions import Transactor, Turn
+from ctdbpy.sim.world import World
+from ctdbpy.wire import packets
+from ctdbpy.wire.controls import Control
+
+#: The database in which these programs hold a record.
+OUTER: Final = "outer.tdb"
+#: Each node has one program of each kind at a time.
+CLIENT_PID: Final = 101
+TRANSACTOR_PID: Final = 102
+#: How long a program works between taking the lock and using the other database.
+WORK_S: Final = (0.001, 0.03)
+#: How long Samba waits before it repeats a commit.
+COMMIT_RETRY_S: Final = 0.02
+#: How long a recovery without any fault may take. RecoverTimeout is longer.
+RECOVERY_S: Final = 2.0
+
+
+class ChainLock(Program):
+    """A program's handle of `OUTER`, with which it locks a record of its own."""
+
+    def __init__(self, world: World, node: SimNode, pid: int, on_kill: Callable[[], None]) -> None:
+        self.is_held = False
+        self._pid = pid
+        self._on_kill = on_kill
+        self._is_attached = False
+        super().__init__(world, node, OUTER, Control.DB_ATTACH, pid)
+
+    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+        """The database is attached."""
+        self._is_attached = packet.status == 0
+        if not self._is_attached:
+            self._kill()
+
+    def take(self, then: Callable[[], None]) -> None:
+        """Lock the record as soon as the database is not frozen, work for a moment, and call `then`."""
+        if not self.lives:
+            return
+        if not self._is_attached or self.is_locked_out:
+            self.pause(FROZEN_RETRY_S, lambda: self.take(then))
+            return
+        self.is_held = True
+        self.node.workers.lock_chain(self.db_id, self._pid, self._kill)
+        self.later(self.world.random.uniform(*WORK_S), then)
+
+    def release(self) -> None:
+        """Release the lock, if it is held."""
+        if self.is_held:
+            self.is_held = False
+            self.node.workers.unlock_chain(self._pid)
+
+    def end(self) -> None:
+        """The process has ended, so the kernel releases its lock."""
+        if self.lives:
+            self.release()
+            self.node.records.close_client(self._client_id, "it has ended")
+            self.node.later(0.0, self.node.work)
+        super().end()
+
+    def _kill(self) -> None:
+        self.world.say(f"n{self.node.pnn} process {self._pid} ends")
+        self.end()
+        self._on_kill()
+
+
+class NestingClient(Client):
+    """Holds a record of `OUTER` during each of its changes."""
+
+    def __init__(
+        self, world: World, node: SimNode, name: str, keys: list[bytes], on_change: OnChange
+    ) -> None:
+        self.lock = ChainLock(world, node, CLIENT_PID, self.end)
+        super().__init__(world, node, name, keys, on_change)
+
+    def end(self) -> None:
+        """The process ends."""
+        self.lock.end()
+        super().end()
+
+    def _try(self) -> None:
+        if self.lock.is_held:
+            super()._try()
+        elif self.lives:
+            self.lock.take(self._try)
+
+    def _next(self) -> None:
+        self.lock.release()
+        super()._next()
+
+
+class NestingTransactor(Transactor):
+    """Holds a record of `OUTER` until its transaction is committed."""
+
+    def __init__(
+        self,
+        world: World,
+        node: SimNode,
+        name: str,
+        turn: Turn,
+        on_commit: Callable[[SimNode, int], None],
+    ) -> None:
+        self.lock = ChainLock(world, node, TRANSACTOR_PID, self.end)
+        super().__init__(world, node, name, turn, on_commit)
+
+    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+        """Repeat a commit that has failed, without releasing the record."""
+        if self.lock.is_held and packet.status != 0:
+            self._turn.end(self)
+            self.later(COMMIT_RETRY_S, self._try)
+        else:
+            self.lock.release()
+            super().answered(packet)
+
+    def end(self) -> None:
+        """The process ends."""
+        self.lock.end()
+        super().end()
+
+    def _try(self) -> None:
+        if self.is_stopped:
+            self.lock.release()
+        if self.lock.is_held or self.is_stopped:
+            super()._try()
+        elif self.lives:
+            self.lock.take(self._try)
+
+
+class NoDeadlock(Checker):
+    """Without faults, a recovery ends quickly although programs hold records and need others."""
+
+    def __init__(self, history: History, world: World) -> None:
+        super().__init__(history)
+        self._world = world
+
+    def await_recovery(self) -> None:
+        """Run until the recovery that has just been requested has ended on the main site."""
+        nodes = self.history.main
+        before = [node.node.state.generation for node in nodes]
+
+        def is_over() -> bool:
+            states = [node.node.state for node in nodes]
+            return not any(each.is_recovering or each.generation in before for each in states)
+
+        if not self._world.run_until(is_over, RECOVERY_S):
+            raise self.fail(f"a recovery without any fault has not ended after {RECOVERY_S:g} s")

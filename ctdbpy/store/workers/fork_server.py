@@ -1,0 +1,110 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The parent of all workers and waiters. It loads their code once, and forks when the daemon needs one.
+
+A forked process is ready in a millisecond and shares most of its memory. A new interpreter takes 40 ms and
+7 MB, while a client waits. The daemon cannot fork itself: it has the databases open, and its memory locked.
+
+The daemon starts it as `python -m ctdbpy.store.workers.fork_server FD`; `fork_orders` describes the messages. It ends
+when the socket closes or the daemon ends, and its children end with it.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import select
+import signal
+import socket
+import sys
+
+from ctdbpy.store.tdb import robust_mutexes_supported
+from ctdbpy.store.workers import waiter, worker
+from ctdbpy.store.workers.fork_ipc import ORDER, STARTED, Order
+from ctdbpy.store.workers.pdeathsig import die_with_parent, set_name
+
+_PROGRAMS = {Order.WORKER: worker.run, Order.WAITER: waiter.run}
+#: How often to look whether killed children have ended.
+_REAP_S = 0.05
+
+
+class ForkServer:
+    """Carries out the daemon's orders."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._connection = connection
+        #: Pids by the daemon's numbers. A child is reaped only after KILL, so no other process gets its pid.
+        self._pids: dict[int, int] = {}
+        self._killed: list[int] = []
+
+    def run(self) -> None:
+        """Work until the daemon closes the socket."""
+        while True:
+            # A child may hang in the kernel. Waiting for it would delay the start of others.
+            self._killed = [pid for pid in self._killed if not os.waitpid(pid, os.WNOHANG)[0]]
+            if not select.select([self._connection], [], [], _REAP_S if self._killed else None)[0]:
+                continue
+            data, descriptors, _flags, _address = socket.recv_fds(self._connection, ORDER.size, 1)
+            if len(data) < ORDER.size:
+                return
+            number, order = ORDER.unpack(data)
+            if order == Order.KILL:
+                self._kill(number)
+            elif descriptors:
+                with socket.socket(fileno=descriptors[0]) as theirs:
+                    self._start(number, Order(order), theirs)
+
+    def end(self) -> None:
+        """Kill all children, and wait until they have closed the databases."""
+        for number in list(self._pids):
+            self._kill(number)
+        for pid in self._killed:
+            os.waitpid(pid, 0)
+
+    def _start(self, number: int, order: Order, theirs: socket.socket) -> None:
+        me = os.getpid()
+        try:
+            pid = os.fork()
+        except OSError as error:
+            # The daemon notices that the socket is closed.
+            sys.stderr.write(f"cannot start a {order.name.lower()}: {error.strerror}\n")
+            return
+        if pid == 0:
+            try:
+                die_with_parent(me)
+                self._connection.close()
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+                set_name(f"ctdbpy-{order.name.lower()}")
+                _PROGRAMS[order](theirs)
+            except BaseException as error:
+                sys.excepthook(type(error), error, error.__traceback__)
+            finally:
+                os._exit(1)
+        self._pids[number] = pid
+        self._connection.sendall(STARTED.pack(number, pid))
+
+    def _kill(self, number: int) -> None:
+        if pid := self._pids.pop(number, 0):
+            os.kill(pid, signal.SIGKILL)
+            self._killed.append(pid)
+
+
+def main() -> None:
+    """Serve the socket whose descriptor is the only argument."""
+    connection = waiter.from_daemon()
+    # The daemon closes the socket when it needs this process no more.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    # libtdb forks to find this out. The children inherit the result.
+    robust_mutexes_supported()
+    # A garbage collection in a child would write to the shared objects, and so copy their pages.
+    gc.freeze()
+    server = ForkServer(connection)
+    try:
+        server.run()
+    except ConnectionError:
+        pass
+    server.end()
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A worker's child process, which holds the locks of frozen databases.
+
+The worker cannot hold them itself: libtdb starts no transaction while its own process holds locks.
+
+Source: docs/decisions/002.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import socket
+from collections.abc import Iterable
+
+from ctdbpy.errors import StoreError
+from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.workers.pdeathsig import die_with_parent
+from ctdbpy.store.workers.waiter import serve
+from ctdbpy.store.workers.waiter_ipc import ANSWER_SIZE, Op, WaitRequest, take_answer
+
+
+class Holder:
+    """A waiter that works for this process. `socket` is readable if it has answered, or has ended."""
+
+    def __init__(self, inherited: Iterable[Tdb | socket.socket]) -> None:
+        """Start it. It closes `inherited`: the worker's sockets, and each file that it will have to lock.
+
+        libtdb opens a file only once per process. None of these files may have an open transaction.
+        """
+        self.socket, theirs = socket.socketpair()
+        me = os.getpid()
+        self.pid = os.fork()
+        if self.pid == 0:
+            try:
+                die_with_parent(me)
+                for each in (self.socket, *inherited):
+                    each.close()
+                serve(theirs)
+            finally:
+                os._exit(0)
+        theirs.close()
+
+    def try_lock(self, tdb: Tdb) -> bool:
+        """Lock all chains of a file if that needs no waiting. Returns False otherwise."""
+        self._send(Op.TRY_LOCKALL, tdb)
+        return self._answer() == 0
+
+    def begin_lock(self, tdb: Tdb) -> None:
+        """Wait for all chains of a file. Call `finish_lock` when `socket` is readable."""
+        self._send(Op.LOCKALL, tdb)
+
+    def finish_lock(self, tdb: Tdb) -> None:
+        """Raises StoreError if the process could not get the locks."""
+        if self._answer():
+            raise StoreError(
+                f"cannot freeze {tdb.path!r}: the process that locks it failed; can it open the file?"
+            )
+
+    def release(self, tdb: Tdb) -> None:
+        """Release the locks of a file. If that fails, the process is killed, which releases them, too."""
+        self._send(Op.RELEASE, tdb)
+        if self._answer():
+            os.kill(self.pid, signal.SIGKILL)
+
+    def forget(self, tdb: Tdb) -> None:
+        """Close a file that is not locked."""
+        self._send(Op.FORGET, tdb)
+        self._answer()
+
+    def end(self) -> None:
+        """End the process, even if it waits for a lock."""
+        self.socket.close()
+        os.kill(self.pid, signal.SIGKILL)
+        os.waitpid(self.pid, 0)
+
+    def _send(self, op: Op, tdb: Tdb) -> None:
+        try:
+            self.socket.sendall(WaitRequest(0, op, tdb.open_flags, tdb.path).pack())
+        except ConnectionError:
+            pass  # `_answer` reports that the process is gone.
+
+    def _answer(self) -> int:
+        """Return 0 or an errno."""
+        try:
+            answer = take_answer(bytearray(self.socket.recv(ANSWER_SIZE, socket.MSG_WAITALL)))
+        except ConnectionError:
+            answer = None
+        return errno.ESRCH if answer is None else answer.errno

@@ -1,0 +1,147 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The process that waits for a contended lock, so that the daemon need not.
+
+The fork server starts it; `python -m ctdbpy.store.workers.waiter FD` runs one alone. It has one end of a pair of
+stream sockets, and `lockwaits` describes the messages. A waiter takes locks on its own handles of the files,
+and holds them until it is told to release them. It ends when the socket closes or its parent ends, even while
+it waits. The kernel then releases its locks.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import socket
+import struct
+import sys
+from typing import NoReturn
+
+from ctdbpy.errors import StoreError
+from ctdbpy.store.tdb import Tdb
+from ctdbpy.store.whole_lock import WholeLock
+from ctdbpy.store.workers.pdeathsig import die_with_parent
+from ctdbpy.store.workers.waiter_ipc import Op, WaitAnswer, WaitRequest, take_request
+
+# Number of files kept open, or locked. The kernel releases at most 2,048 mutexes of a process that dies.
+_OPEN_MAX = 512
+
+
+class Waiter:
+    """Takes, holds and releases locks. It never waits for one while it holds another."""
+
+    def __init__(self) -> None:
+        self._open: dict[str, Tdb] = {}
+        #: By path: what locks that open file as a whole, if it needs no waiting.
+        self._whole: dict[str, WholeLock | Tdb] = {}
+        self._held: dict[str, WaitRequest] = {}
+
+    def answer(self, request: WaitRequest) -> WaitAnswer:
+        """Execute a request; wait for a lock as long as it takes."""
+        try:
+            number = self._do(request)
+        except StoreError:
+            number = errno.EIO
+        return WaitAnswer(request.id, -1 if number else 0, number)
+
+    def _do(self, request: WaitRequest) -> int:
+        match request.op:
+            case Op.CHAIN | Op.LOCKALL:
+                if self._held:
+                    return errno.EBUSY
+                tdb = self._tdb(request)
+                if request.op is Op.CHAIN:
+                    tdb.chainlock(request.key)
+                else:
+                    tdb.lockall()
+                self._held[request.path] = request
+            case Op.TRY_LOCKALL:
+                if request.path in self._held or len(self._held) >= _OPEN_MAX:
+                    return errno.EBUSY
+                tdb = self._tdb(request)
+                if request.path not in self._whole:
+                    self._whole[request.path] = WholeLock.of(tdb) or tdb
+                if not self._whole[request.path].lockall_nonblock():
+                    return errno.EAGAIN
+                self._held[request.path] = request
+            case Op.RELEASE:
+                held = self._held.pop(request.path or next(iter(self._held), ""), None)
+                if held is None:
+                    return errno.ENOLCK
+                tdb = self._open[held.path]
+                if held.op is Op.CHAIN:
+                    tdb.chainunlock(held.key)
+                elif held.op is Op.TRY_LOCKALL:
+                    self._whole[held.path].unlockall()
+                else:
+                    tdb.unlockall()
+            case Op.FORGET:
+                if request.path in self._held:
+                    return errno.EBUSY
+                if forgotten := self._open.pop(request.path, None):
+                    self._close(forgotten)
+        return 0
+
+    def _tdb(self, request: WaitRequest) -> Tdb:
+        tdb = self._open.pop(request.path, None)
+        if tdb is not None and _is_replaced(tdb, request.path):
+            self._close(tdb)
+            tdb = None
+        if tdb is None:
+            if len(self._open) >= _OPEN_MAX:
+                # Close the file that has not been used for the longest time: used ones move to the end.
+                self._close(self._open.pop(next(path for path in self._open if path not in self._held)))
+            tdb = Tdb.open(request.path, flags=request.tdb_flags, open_flags=os.O_RDWR)
+        self._open[request.path] = tdb
+        return tdb
+
+    def _close(self, tdb: Tdb) -> None:
+        self._whole.pop(tdb.path, None)
+        tdb.close()
+
+
+def _is_replaced(tdb: Tdb, path: str) -> bool:
+    # After a detach, the file may have been removed, and created again under the same name.
+    try:
+        return tdb.identity != _identity(path)
+    except OSError:
+        return True
+
+
+def _identity(path: str) -> tuple[int, int]:
+    status = os.stat(path)
+    return status.st_dev, status.st_ino
+
+
+def from_daemon() -> socket.socket:
+    """Return the socket whose descriptor is this program's argument, and end when its maker ends."""
+    # Ignore Ctrl-C in a terminal. The daemon handles it, and needs its helpers until it has finished.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    connection = socket.socket(fileno=int(sys.argv[1]))
+    pid, _, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    die_with_parent(pid)
+    return connection
+
+
+def serve(connection: socket.socket) -> None:
+    """Answer requests until the socket closes."""
+    waiter = Waiter()
+    received = bytearray()
+    while data := connection.recv(65536):
+        received += data
+        while request := take_request(received):
+            connection.sendall(waiter.answer(request).pack())
+
+
+def run(connection: socket.socket) -> NoReturn:
+    """Be a waiter until the socket closes, then end this process."""
+    try:
+        serve(connection)
+    except ConnectionError:
+        pass
+    # Exit without clean-up: the kernel releases a robust mutex only if it is still mapped.
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    run(from_daemon())

@@ -1,0 +1,316 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The process that does bulk jobs, on its own handles of the database files.
+
+The fork server starts it; `python -m ctdbpy.store.workers.worker FD` runs one alone. It has one end of a pair of
+stream sockets, and `jobs` describes the messages. Jobs run one after the other. Only a FREEZE that waits for
+other programs lets jobs of other databases overtake it. Meanwhile it reports these programs in parts of its
+answer (`wire.lock_holders`). A STOP ends the running job after its current chunk, or removes a waiting one.
+
+The worker ends when the socket closes or the daemon ends. It also ends when it loses the process that keeps
+one of its databases frozen, because other programs may then have changed that database.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import select
+import socket
+import sys
+import time
+from collections import deque
+from typing import NoReturn
+
+from ctdbpy.errors import ProtocolError, StoreError
+from ctdbpy.store.disk_errors import explained
+from ctdbpy.store.lock_holders import find_holders
+from ctdbpy.store.tdb import SEQNUM, Tdb
+from ctdbpy.store.workers.job_runner import Session, status_of
+from ctdbpy.store.workers.jobs import Answer, Database, Kind, Request, take_request, widen
+from ctdbpy.store.workers.lock_holder import Holder
+from ctdbpy.store.workers.waiter import from_daemon
+from ctdbpy.values import immutable
+from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
+
+# Bytes of requests that may wait here. More stays in the socket, so that the daemon
+# cannot send without limit.
+_WAITING_MAX = 4 << 20
+
+
+class Stopped(Exception):
+    """The job was stopped by STOP."""
+
+
+@immutable
+class Freezing:
+    """A FREEZE that waits for its locks, and later jobs for the same database."""
+
+    job_id: int
+    holder: Holder
+    session: Session
+    held: deque[Request]
+
+
+class Poll:
+    """Reads the daemon's requests, also while a job runs."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self.socket = connection
+        self.running: int | None = None
+        #: Ids of jobs to stop that neither run nor wait here.
+        self.unknown: list[int] = []
+        self._received = bytearray()
+        self._waiting: deque[Request] = deque()
+        # Bytes read since the queue was last empty.
+        self._size = 0
+        self._stopped = False
+
+    @property
+    def sockets(self) -> list[socket.socket]:
+        """The sockets to read requests from; none while enough requests wait here."""
+        return [self.socket] if self._size < _WAITING_MAX else []
+
+    def next(self) -> Request | None:
+        """Remove and return the next job; None if there is none."""
+        self._stopped = False
+        request = self._waiting.popleft() if self._waiting else None
+        if not self._waiting:
+            self._size = len(self._received)
+        self.running = request.job_id if request else None
+        return request
+
+    def put_back(self, requests: deque[Request]) -> None:
+        """Put requests back at the front of the queue."""
+        self._waiting.extendleft(reversed(requests))
+
+    def check(self, *, block: bool) -> None:
+        """Read new requests.
+
+        Raises Stopped if the running job is to end, EOFError if the daemon has closed the socket.
+        """
+        if block or _readable(self.sockets, 0):
+            data = self.socket.recv(1 << 20)
+            if not data:
+                raise EOFError
+            self._received += data
+            self._size += len(data)
+        while request := take_request(self._received):
+            if request.task.kind == Kind.STOP:
+                self._stop(request.job_id)
+            else:
+                self._waiting.append(request)
+        if self._stopped:
+            raise Stopped
+
+    def _stop(self, job_id: int) -> None:
+        if job_id == self.running:
+            self._stopped = True
+            return
+        waiting = [request for request in self._waiting if request.job_id == job_id]
+        for request in waiting:
+            self._waiting.remove(request)
+            self.socket.sendall(Answer(job_id, errno.ECANCELED, True).pack())
+        if not waiting:
+            self.unknown.append(job_id)
+
+
+class Worker:
+    """Runs the daemon's jobs and keeps sessions between them."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._poll = Poll(connection)
+        self._connection = connection
+        self._sessions: dict[str, Session] = {}
+        #: Holds the locks of all databases that no client was using. It stays, with their files open.
+        self._shared: Holder | None = None
+        self._frozen: dict[str, Holder] = {}
+        self._freezing: dict[str, Freezing] = {}
+        #: By path: when the daemon is told next which processes a FREEZE waits for.
+        self._reports_s: dict[str, float] = {}
+
+    def run(self) -> None:
+        """Work until the daemon closes the socket (EOFError) or a frozen database is lost (StoreError)."""
+        while True:
+            request = self._poll.next()
+            if request is None:
+                self._wait([self._connection], self._until_report_s())
+                continue
+            freezing = self._freezing.get(request.database.path)
+            if freezing is not None:
+                freezing.held.append(request)
+            else:
+                self._answer(request)
+            if self._freezing:
+                self._wait(self._poll.sockets, 0)
+
+    def _wait(self, sockets: list[socket.socket], timeout_s: float | None) -> None:
+        """Wait for requests on `sockets`, for a FREEZE to get its locks, or for the loss of such locks."""
+        holders = {holder.socket: path for path, holder in self._frozen.items()}
+        freezing = {each.holder.socket: path for path, each in self._freezing.items()}
+        ready = _readable([*sockets, *holders, *freezing], timeout_s)
+        for each in ready:
+            if each in holders:
+                raise StoreError(f"cannot keep {holders[each]!r} frozen: the process that locked it is gone")
+            if each in freezing:
+                self._settle(freezing[each])
+        if self._connection in ready:
+            self._poll.check(block=True)
+        while self._poll.unknown:
+            self._stop(self._poll.unknown.pop())
+        self._report()
+
+    def _until_report_s(self) -> float | None:
+        due_s = [self._reports_s[path] for path in self._freezing]
+        return max(min(due_s) - time.monotonic(), 0.0) if due_s else None
+
+    def _report(self) -> None:
+        """Tell the daemon which processes hold the locks that a FREEZE has been waiting for."""
+        for path, freezing in self._freezing.items():
+            if time.monotonic() >= self._reports_s[path]:
+                holders = find_holders(freezing.session.tdb, freezing.holder.pid)
+                self._connection.sendall(Answer(freezing.job_id, 0, False, holders.pack()).pack())
+                self._reports_s[path] = time.monotonic() + REPORT_INTERVAL_S
+
+    def _answer(self, request: Request) -> None:
+        status, data = 0, b""
+        try:
+            if request.task.kind == Kind.FREEZE:
+                if self._begin_freeze(request):
+                    return
+                data = self._sessions[request.database.path].frozen()
+            else:
+                data = self._do(request)
+        except Stopped:
+            status = errno.ECANCELED
+        except StoreError as error:
+            status = status_of(error)
+            text = explained(error, request.database.path) if status == errno.EIO else str(error)
+            data = text.encode("utf-8", "replace")
+        except ProtocolError as error:
+            status, data = status_of(error), str(error).encode("utf-8", "replace")
+        self._poll.running = None
+        self._connection.sendall(Answer(request.job_id, status, True, data).pack())
+
+    def _do(self, request: Request) -> bytes:
+        path = request.database.path
+        if request.task.kind == Kind.FORGET:
+            self._thaw(path)
+            if forgotten := self._sessions.pop(path, None):
+                if self._shared is not None:
+                    self._shared.forget(forgotten.tdb)
+                forgotten.tdb.close()
+            return b""
+        session = self._session(request.database)
+        if request.task.kind == Kind.THAW:
+            self._thaw(path)
+            return b""
+        parts = session.perform(request.task)
+        try:
+            while True:
+                part = next(parts)
+                self._connection.sendall(Answer(request.job_id, 0, False, part).pack())
+                self._poll.check(block=False)
+        except StopIteration as end:
+            return bytes(end.value)
+        finally:
+            parts.close()
+
+    def _begin_freeze(self, request: Request) -> bool:
+        """Freeze a database. Returns True if a process has to wait for its locks first."""
+        path = request.database.path
+        if path in self._frozen:
+            return False
+        session = self._session(request.database)
+        if self._shared is None:
+            self._shared = self._start_holder(list(self._sessions.values()))
+        if self._shared.try_lock(session.tdb):
+            self._frozen[path] = self._shared
+            return False
+        holder = self._start_holder([session])
+        holder.begin_lock(session.tdb)
+        self._reports_s[path] = time.monotonic() + REPORT_INTERVAL_S
+        self._freezing[path] = Freezing(request.job_id, holder, session, deque())
+        self._poll.running = None
+        return True
+
+    def _start_holder(self, sessions: list[Session]) -> Holder:
+        others = {self._shared, *self._frozen.values(), *(each.holder for each in self._freezing.values())}
+        sockets = [self._connection, *(holder.socket for holder in others if holder is not None)]
+        return Holder([*sockets, *(each.tdb for each in sessions if not each.in_transaction)])
+
+    def _settle(self, path: str) -> None:
+        """End a FREEZE that got its locks or failed. The jobs that waited for it go on."""
+        freezing = self._freezing.pop(path)
+        status, data = 0, b""
+        try:
+            freezing.holder.finish_lock(freezing.session.tdb)
+        except StoreError as error:
+            freezing.holder.end()
+            status, data = status_of(error), str(error).encode("utf-8", "replace")
+        else:
+            self._frozen[path] = freezing.holder
+            data = freezing.session.frozen()
+        self._poll.put_back(freezing.held)
+        self._connection.sendall(Answer(freezing.job_id, status, True, data).pack())
+
+    def _stop(self, job_id: int) -> None:
+        for path, freezing in list(self._freezing.items()):
+            if freezing.job_id == job_id:
+                del self._freezing[path]
+                freezing.holder.end()
+                self._poll.put_back(freezing.held)
+            elif held := [request for request in freezing.held if request.job_id == job_id]:
+                freezing.held.remove(held[0])
+            else:
+                continue
+            self._connection.sendall(Answer(job_id, errno.ECANCELED, True).pack())
+
+    def _thaw(self, path: str) -> None:
+        if session := self._sessions.get(path):
+            session.thaw()
+            if holder := self._frozen.pop(path, None):
+                holder.release(session.tdb)
+                if holder is not self._shared:
+                    holder.end()
+
+    def _session(self, database: Database) -> Session:
+        session = self._sessions.get(database.path)
+        if session is None:
+            tdb = Tdb.open(database.path, flags=database.tdb_flags, open_flags=os.O_RDWR)
+            session = self._sessions[database.path] = Session(tdb, database)
+        if database.tdb_flags & SEQNUM and not session.tdb.flags & SEQNUM:
+            # libtdb counts only changes made through handles with this flag.
+            session.tdb.enable_seqnum()
+        session.database = database
+        session.is_frozen = database.is_frozen or database.path in self._frozen
+        return session
+
+
+def _readable(sockets: list[socket.socket], timeout_s: float | None) -> list[socket.socket]:
+    # Not `select.select`, which takes no descriptor above 1023: each database has one.
+    poll = select.poll()
+    for each in sockets:
+        poll.register(each, select.POLLIN)
+    ready = dict(poll.poll(None if timeout_s is None else timeout_s * 1000))
+    return [each for each in sockets if each.fileno() in ready]
+
+
+def run(connection: socket.socket) -> NoReturn:
+    """Be a worker until the socket closes, then end this process."""
+    status = 0
+    widen(connection)
+    try:
+        Worker(connection).run()
+    except (EOFError, ConnectionError):
+        pass
+    except (StoreError, ProtocolError) as error:
+        sys.stderr.write(f"bulk worker: {error}\n")
+        sys.stderr.flush()
+        status = 1
+    # Exit without clean-up: the kernel releases robust mutexes only if they are still mapped. Child processes
+    # that hold locks end with this one.
+    os._exit(status)
+
+
+if __name__ == "__main__":
+    run(from_daemon())
