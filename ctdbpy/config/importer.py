@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -31,7 +31,6 @@ from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.config.yaml.reader import AT_THE_TOP, ELSEWHERE
 from ctdbpy.errors import ConfigError
-from ctdbpy.values import immutable
 from ctdbpy.wire.tunables import OWN_TUNABLES, PAUSE_TOLERANCE_MAX_S, TUNABLES, Tunables
 
 _Key = TypeVar("_Key")
@@ -42,7 +41,7 @@ _SCRIPTS: Final = ("lock_debug_script", "event_debug_script")
 _ABOUT_A_LINE: Final = re.compile(r":\d+'?: ")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Imported:
     """The resulting cluster file, and notes for the administrator."""
 

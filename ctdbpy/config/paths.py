@@ -4,19 +4,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.errors import ConfigError
-from ctdbpy.values import immutable
 
 #: Declares the targets of 70.iscsi. It is in the same directory as upstream's files.
 ISCSI_FILE: Final = "iscsi.yaml"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Paths:
     """Files and directories of one daemon.
 

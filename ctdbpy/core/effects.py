@@ -12,7 +12,6 @@ from enum import Enum, IntEnum
 
 from ctdbpy.core.inputs import NodeAddress, PublicAddress
 from ctdbpy.core.quorum import Quorum
-from ctdbpy.values import immutable
 from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.extensions import ConfigurationAction, TrialStep
 from ctdbpy.wire.tunables import Tunables
@@ -28,7 +27,7 @@ class LogLevel(IntEnum):
     DEBUG = 10
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Log:
     """Write a line to the log. The core itself never logs."""
 
@@ -36,7 +35,7 @@ class Log:
     text: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Defect:
     """A control or message met a defect in this program. It was refused, and the node goes on.
 
@@ -47,7 +46,7 @@ class Defect:
     error: Exception
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReplyToClient:
     """Answer a client's control."""
 
@@ -58,7 +57,7 @@ class ReplyToClient:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReplyToNode:
     """Answer another node's control."""
 
@@ -69,7 +68,7 @@ class ReplyToNode:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SendControl:
     """Send a control to one other node. The core resolves broadcast addresses itself."""
 
@@ -82,7 +81,7 @@ class SendControl:
     data: bytes = b""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SendMessage:
     """Send a message to a node or to a broadcast address (`wire.constants`), which may include this node."""
 
@@ -91,21 +90,21 @@ class SendMessage:
     data: bytes
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Listen:
     """Give messages for this srvid to the core, as `inputs.MessageArrived`, until `Unlisten`."""
 
     srvid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Unlisten:
     """Stop what `Listen` began."""
 
     srvid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DropClient:
     """Close a client's connection."""
 
@@ -113,14 +112,14 @@ class DropClient:
     reason: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class KillProcess:
     """Send SIGKILL to a local process."""
 
     pid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Connect:
     """Connect to this node, and connect again whenever the link breaks."""
 
@@ -128,7 +127,7 @@ class Connect:
     address: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Disconnect:
     """Close the link to this node; with `forget`, do not connect again.
 
@@ -198,7 +197,7 @@ class JobKind(Enum):
     REPACK = "repack"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StartJob:
     """Give a job to a worker process. `inputs.JobAnswered` with this id brings the answers."""
 
@@ -211,14 +210,14 @@ class StartJob:
     pnn: int = -1
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StopJob:
     """End a job. No further answer may follow."""
 
     job_id: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HoldJob:
     """Make a job stop producing records (`held`) because their reader is behind, or let it go on."""
 
@@ -226,7 +225,7 @@ class HoldJob:
     held: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SetHealth:
     """Store in the health database that a persistent database is unhealthy (`reason`) or healthy ("")."""
 
@@ -234,7 +233,7 @@ class SetHealth:
     reason: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class KeepHistory:
     """Replace the history file by this text. `inputs.HistoryKept` with this id answers when it is on disk."""
 
@@ -242,7 +241,7 @@ class KeepHistory:
     text: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ListKeptCopies:
     """Look for kept copies of databases; `inputs.KeptCopiesListed` with this id answers.
 
@@ -253,7 +252,7 @@ class ListKeptCopies:
     dismiss: str | None = None
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReadNodes:
     """Read the nodes file; `inputs.NodesRead` with this id answers. is_reload: The node will use the file."""
 
@@ -261,7 +260,7 @@ class ReadNodes:
     is_reload: bool = True
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class KeepAgreement:
     """Write this text to disk for the next start.
 
@@ -272,7 +271,7 @@ class KeepAgreement:
     text: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class GiveKeys:
     """Another node asks for the cluster keys; `inputs.KeysGiven` answers.
 
@@ -295,7 +294,7 @@ class ChangeKeys:
     text: bytes = field(default=b"", repr=False)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RenewLink:
     """Replace the connection to a node by one with the present key; `inputs.LinkRenewed` answers."""
 
@@ -303,21 +302,21 @@ class RenewLink:
     pnn: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReadPublicAddresses:
     """Read the public_addresses file; `inputs.PublicAddressesRead` with this id answers."""
 
     read_id: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReadHomeNodes:
     """Read the home_nodes file; `inputs.HomeNodesRead` with this id answers."""
 
     read_id: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LookAtConfiguration:
     """Compare how the node runs with its files, or with a cluster file. `inputs.ConfigurationSeen` answers.
 
@@ -343,7 +342,7 @@ class LookAtConfiguration:
     step: TrialStep | None = None
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LookAtScripts:
     """Find out how an event's scripts ended when it last ran. `inputs.ScriptsSeen` answers."""
 
@@ -351,14 +350,14 @@ class LookAtScripts:
     event: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SetLogLevel:
     """Log lines up to this level (`LogLevel`)."""
 
     level: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SendKeepalive:
     """Send one keepalive to a connected node. Nodes without a guard need it to know that this one lives."""
 
@@ -366,7 +365,7 @@ class SendKeepalive:
     uptime_s: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class UpdateGuard:
     """What the guard has to know from now on; sent whenever something in it changes.
 
@@ -388,7 +387,7 @@ class UpdateGuard:
     far: tuple[tuple[int, int, bool], ...] = ()
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TakeLock:
     """Try to take the cluster lock. `inputs.LockAnswered` with this number answers; `LockLost` may follow.
 
@@ -400,7 +399,7 @@ class TakeLock:
     only_look: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class WriteLockValue:
     """Store a generation in the held lock, for its later holders. `inputs.LockValueWritten` answers."""
 
@@ -408,14 +407,14 @@ class WriteLockValue:
     generation: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DropLock:
     """Give the cluster lock back, or end the attempt to take it. No input about this attempt may follow."""
 
     attempt: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Fence:
     """Have a fence device switch a node off. `inputs.Fenced` answers.
 
@@ -429,7 +428,7 @@ class Fence:
     storage_addresses: tuple[str, ...] = ()
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StopFence:
     """Give up fencing a node: it is back, or this node no longer leads.
 
@@ -439,7 +438,7 @@ class StopFence:
     pnn: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class CheckFence:
     """Ask all fence devices of a node whether it is on. `inputs.FenceChecked` with this id answers."""
 
@@ -448,7 +447,7 @@ class CheckFence:
     address: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DisconnectStorage:
     """Have the storage driver stop waiting for a lost node's servers. `inputs.StorageDisconnected` answers.
 
@@ -460,7 +459,7 @@ class DisconnectStorage:
     storage_addresses: tuple[str, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReleaseNode:
     """Have the storage driver release a lost node. Each member does so at its leader's request.
 
@@ -473,12 +472,12 @@ class ReleaseNode:
     is_leader: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ProbeStorage:
     """Have the storage driver try this host's mounts. `inputs.StorageProbed` answers."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RunEvent:
     """Run an event's scripts one after the other, by name. `inputs.EventEnded` with this id answers.
 
@@ -492,14 +491,14 @@ class RunEvent:
     timeout_s: float
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StopEvent:
     """End an event's scripts, or do not start them. `inputs.EventEnded` then says that it was cancelled."""
 
     event_id: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TellAdministrator:
     """Run the administrator's notify.sh with this word.
 
@@ -511,7 +510,7 @@ class TellAdministrator:
     facts: tuple[tuple[str, str], ...] = ()
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PutAddress:
     """Put an address on this interface, and take it from all others. `inputs.AddressDone` answers.
 
@@ -525,7 +524,7 @@ class PutAddress:
     interface: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RemoveAddress:
     """Take an address from an interface ("": from all) and end its connections. `inputs.AddressDone` answers.
 
@@ -539,7 +538,7 @@ class RemoveAddress:
     interface: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HoldAnswers:
     """Let programs finish the requests of an address's clients at these ports, but hold the answers back.
 
@@ -551,7 +550,7 @@ class HoldAnswers:
     ports: tuple[int, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PartFromClients:
     """After `HoldAnswers`: send the answers once programs have closed their connections.
 
@@ -563,7 +562,7 @@ class PartFromClients:
     address: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class AnnounceAddress:
     """Announce on the interface's network that the address is here: now, and twice again, 1.1 s apart.
 
@@ -576,40 +575,40 @@ class AnnounceAddress:
     connections: tuple[Connection, ...] = ()
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StopAnnouncing:
     """Stop what `AnnounceAddress` began."""
 
     address: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SilenceAddresses:
     """Keep all public addresses and their sockets, but let no packet pass. `inputs.AddressDone` answers."""
 
     deed_id: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ResumeAddresses:
     """Let silent addresses answer again, for as long as the lease on them lasts."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PausePrograms:
     """Keep exactly these processes from running. They continue when the daemon ends."""
 
     pids: tuple[int, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SendTickles:
     """Send a tickle to clients (`src`) of public addresses (`dst`), so that they notice the new node."""
 
     connections: tuple[Connection, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NotifyServiceManager:
     """Tell the service manager the state of the node, with `READY=1` once it is `ready`."""
 
@@ -617,7 +616,7 @@ class NotifyServiceManager:
     ready: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Exit:
     """Shut the process down with this exit code."""
 

@@ -11,31 +11,30 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from ctdbpy.core.quorum import Quorum
-from ctdbpy.values import immutable
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.packets import ReplyControl, ReqControl
 from ctdbpy.wire.structures import Connection
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Started:
     """The daemon has opened its sockets and persistent databases: the node may begin."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TimeElapsed:
     """The time that `Node.deadline_s` named has come. An early one does no harm."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ClockSet:
     """The host's wall clock was set. It is now a step's time plus `wall_offset_s`."""
 
     wall_offset_s: float
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ClientConnected:
     """A local program has connected to the Unix socket. The kernel has told its pid and uid.
 
@@ -48,7 +47,7 @@ class ClientConnected:
     program: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ClientGone:
     """A local program's connection has ended."""
 
@@ -56,7 +55,7 @@ class ClientGone:
     reason: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ClientControlArrived:
     """A local program has sent a control, for this node or for others."""
 
@@ -64,7 +63,7 @@ class ClientControlArrived:
     control: ReqControl
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeControlArrived:
     """Another node (or this one, by broadcast) has sent a control to this node."""
 
@@ -72,7 +71,7 @@ class NodeControlArrived:
     control: ReqControl
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReplyArrived:
     """Another node has answered a control of this node."""
 
@@ -80,7 +79,7 @@ class ReplyArrived:
     reply: ReplyControl
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class MessageArrived:
     """A message has arrived for a srvid that the core listens to (`effects.Listen`)."""
 
@@ -89,14 +88,14 @@ class MessageArrived:
     data: bytes
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LinkUp:
     """The link to a node works in both directions."""
 
     pnn: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LinkDown:
     """The link to a node broke. `reason` names the error and its likely cause."""
 
@@ -104,14 +103,14 @@ class LinkDown:
     reason: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LinksSeen:
     """It has changed which links are secure, or what this node asks of its links."""
 
     states: LinkStates
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class KeepaliveArrived:
     """A node has sent a keepalive. version: (major << 16) | minor, or 0 if the node is too old to tell."""
 
@@ -120,7 +119,7 @@ class KeepaliveArrived:
     uptime_s: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class JobAnswered:
     """A worker has sent a part of its answer (`last=False`), or has ended (`last=True`).
 
@@ -135,7 +134,7 @@ class JobAnswered:
     error: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SessionLost:
     """The worker that kept a database frozen has died, so the database is not frozen any more.
 
@@ -147,7 +146,7 @@ class SessionLost:
     reason: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TraverseEnded:
     """The engine has delivered the last record of a node's part of a traverse that was started here."""
 
@@ -155,7 +154,7 @@ class TraverseEnded:
     traverse_id: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ClientBehind:
     """Too much data waits to be read by a client (`behind`), or the client has caught up."""
 
@@ -163,7 +162,7 @@ class ClientBehind:
     behind: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RevokeWanted:
     """A record has to be written while the nodes in `nodes` have read-only copies of it.
 
@@ -177,7 +176,7 @@ class RevokeWanted:
     nodes: tuple[int, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeAddress:
     """One line of the nodes file. Its position is the pnn; a commented line is a deleted node.
 
@@ -193,7 +192,7 @@ class NodeAddress:
     is_remote: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodesRead:
     """The nodes file was read (`effects.ReadNodes`). If that failed, `error` says why and `nodes` is empty.
 
@@ -208,7 +207,7 @@ class NodesRead:
     fences: bool | None = None
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class AgreementKept:
     """An agreement is on disk (`effects.KeepAgreement`). If writing failed, `error` says why."""
 
@@ -216,7 +215,7 @@ class AgreementKept:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HistoryKept:
     """The history file is on disk (`effects.KeepHistory`). If writing failed, `error` says why."""
 
@@ -224,7 +223,7 @@ class HistoryKept:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class KeptCopiesListed:
     """The paths of the kept copies that are not dismissed (`effects.ListKeptCopies`)."""
 
@@ -233,7 +232,7 @@ class KeptCopiesListed:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class KeysRead:
     """The ids of the cluster keys that this node has now. `error`: what is wrong with the key file, or ""."""
 
@@ -250,7 +249,7 @@ class KeysGiven:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class KeysChanged:
     """The keys are on disk and in use (`effects.ChangeKeys`). If that failed, `error` says why."""
 
@@ -258,7 +257,7 @@ class KeysChanged:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LinkRenewed:
     """A new connection is in use (`effects.RenewLink`). If not, `error` says why, and the old one stays."""
 
@@ -266,7 +265,7 @@ class LinkRenewed:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PublicAddress:
     """One line of the public_addresses file: an address, and the interfaces that may carry it."""
 
@@ -275,7 +274,7 @@ class PublicAddress:
     interfaces: tuple[str, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PublicAddressesRead:
     """The public_addresses file was read. If that failed, `error` says why and `addresses` is empty."""
 
@@ -284,7 +283,7 @@ class PublicAddressesRead:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HomeNodesRead:
     """The home_nodes file was read: pairs of address and node. If that failed, `error` says why."""
 
@@ -293,7 +292,7 @@ class HomeNodesRead:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ConfigurationSeen:
     """How the node would run (`effects.LookAtConfiguration`). `report` is a packed ConfigurationReport.
 
@@ -307,7 +306,7 @@ class ConfigurationSeen:
     mistakes: tuple[str, ...] = ()
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ScriptsSeen:
     """How an event's scripts ended (`effects.LookAtScripts`).
 
@@ -318,7 +317,7 @@ class ScriptsSeen:
     status: bytes | None
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RecordsComplained:
     """The record engine has met a problem that only the core can decide on.
 
@@ -333,7 +332,7 @@ class RecordsComplained:
     text: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ShutdownAsked:
     """A signal or the service manager asks the node to shut down."""
 
@@ -359,7 +358,7 @@ class PeerState(Enum):
     SILENT = "silent"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PeerStateChanged:
     """The guard sees a new state of another node. `text` says how it knows, with figures."""
 
@@ -368,7 +367,7 @@ class PeerStateChanged:
     text: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HeartbeatsBlocked:
     """UDP heartbeats of a node to this port do not arrive (`is_blocked`), or arrive again.
 
@@ -380,7 +379,7 @@ class HeartbeatsBlocked:
     is_blocked: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class MtuFaultSeen:
     """Large packets between a node and this one are lost, so they get no link. None: that is over."""
 
@@ -388,7 +387,7 @@ class MtuFaultSeen:
     fault: MtuFault | None
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SignaturesSeen:
     """A node signs its heartbeats from now on, or does not. Only told if this node has a cluster key."""
 
@@ -396,7 +395,7 @@ class SignaturesSeen:
     is_signed: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HeartbeatsRefused:
     """The guard has refused heartbeats, `count` so far.
 
@@ -410,7 +409,7 @@ class HeartbeatsRefused:
     count: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LeaseLost:
     """Too few nodes confirm that they hear this one, or its leader does not. Others may go on without it.
 
@@ -421,12 +420,12 @@ class LeaseLost:
     text: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LeaseHeld:
     """Enough nodes confirm again that they hear this one, including its leader if another node leads."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Paused:
     """This host, or its guard, was paused for so long. What the node knows is that old."""
 
@@ -442,7 +441,7 @@ class LockOutcome(Enum):
     ERROR = "error"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LockAnswered:
     """An attempt to take the cluster lock (`effects.TakeLock`) has ended. `text` is for the log.
 
@@ -458,7 +457,7 @@ class LockAnswered:
     value: int | None = None
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LockValueWritten:
     """`effects.WriteLockValue` has ended. If it failed, `error` says why."""
 
@@ -466,7 +465,7 @@ class LockValueWritten:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LockLost:
     """This node held the cluster lock and has lost it."""
 
@@ -474,7 +473,7 @@ class LockLost:
     reason: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LockStalled:
     """This node holds the cluster lock, and its file system has stopped answering, or answers again."""
 
@@ -482,7 +481,7 @@ class LockStalled:
     is_stalled: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Fenced:
     """A node is certainly switched off (`effects.Fence`). If `error` is set, that is not known.
 
@@ -498,7 +497,7 @@ class Fenced:
     keeps_running: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DeviceState:
     """What a fence device says about a node: "on", "off", or "" if it was not asked. `error`: it cannot say.
 
@@ -516,7 +515,7 @@ class DeviceState:
     timeout_s: float = 0.0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class FenceChecked:
     """The fence devices of a node have been asked (`effects.CheckFence`)."""
 
@@ -524,7 +523,7 @@ class FenceChecked:
     devices: tuple[DeviceState, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StoragePrepared:
     """The state of the storage driver has changed.
 
@@ -537,7 +536,7 @@ class StoragePrepared:
     cost: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StorageDisconnected:
     """The answer to `effects.DisconnectStorage`."""
 
@@ -545,7 +544,7 @@ class StorageDisconnected:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StorageProbed:
     """The answer to `effects.ProbeStorage`; `mounts` is None if the driver has failed.
 
@@ -585,7 +584,7 @@ class DiskSight(Enum):
     SILENT = "silent"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DiskChanged:
     """This node's way to the shared disk has changed. `text` names the disk, and what is wrong with it."""
 
@@ -593,7 +592,7 @@ class DiskChanged:
     text: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DiskSeen:
     """Another node writes something else to the shared disk than before."""
 
@@ -601,7 +600,7 @@ class DiskSeen:
     sight: DiskSight
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class EventEnded:
     """The scripts of an event (`effects.RunEvent`) have run: all, or up to the first that failed.
 
@@ -619,7 +618,7 @@ class EventEnded:
     has_nfs: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class AddressDone:
     """An operation on an address (the effect with this `deed_id`) is done. If it failed, `error` says why."""
 
@@ -627,7 +626,7 @@ class AddressDone:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class AddressesSilenced:
     """The host has silenced all public addresses by itself, until `effects.ResumeAddresses`.
 
@@ -637,7 +636,7 @@ class AddressesSilenced:
     dropped: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ConnectionsEnded:
     """These connections ended when their address left this host. Their clients do not know it yet.
 
@@ -647,7 +646,7 @@ class ConnectionsEnded:
     connections: tuple[Connection, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LinkState:
     """An interface of this host. `is_up`: it is switched on and has a carrier."""
 
@@ -655,7 +654,7 @@ class LinkState:
     is_up: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HostAddress:
     """An address on an interface of this host, in canonical form."""
 
@@ -664,7 +663,7 @@ class HostAddress:
     interface: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HostSeen:
     """All interfaces of this host and the addresses on them: at the start, and soon after each change.
 
@@ -675,7 +674,7 @@ class HostSeen:
     addresses: tuple[HostAddress, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RivalSeen:
     """Another machine answers for an address that this host has.
 

@@ -4,15 +4,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from ctdbpy.core.effects import JobKind, StartJob, StopJob
 from ctdbpy.core.inputs import JobAnswered
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import State
-from ctdbpy.values import immutable
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Outcome:
     """How a job ended: status 0, or a positive errno and `error` in words.
 
@@ -28,7 +28,7 @@ class Outcome:
         return self.status == 0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Job:
     """A job that has been started. Await `ended` for its outcome."""
 

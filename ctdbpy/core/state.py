@@ -21,7 +21,6 @@ from ctdbpy.core.model.roles import Leadership
 from ctdbpy.core.ports import Records
 from ctdbpy.core.quorum import Agreement, Rule
 from ctdbpy.core.quorum import Quorum as Quorum
-from ctdbpy.values import immutable
 from ctdbpy.wire.constants import (
     BROADCAST_ACTIVE,
     BROADCAST_ALL,
@@ -62,7 +61,7 @@ LEAVING: Final = NodeFlag.STOPPED | NodeFlag.BANNED
 NOBODY: Final = UNKNOWN_PNN
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class FoundDatabase:
     """A persistent database that was on disk at the start. `unhealthy` says what is wrong with it, or ""."""
 
@@ -70,7 +69,7 @@ class FoundDatabase:
     unhealthy: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeConfig:
     """What a node starts with.
 

@@ -21,7 +21,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 import ctdbpy
@@ -84,7 +84,6 @@ from ctdbpy.net.links.listener import listen_as_one_of
 from ctdbpy.net.links.node_links import Links
 from ctdbpy.net.links.tcp_info import unanswered
 from ctdbpy.store.databases import Health, persistent_files, unusable_files
-from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability, RunState
 from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS, SRVID_PROBE_PATH
@@ -248,7 +247,7 @@ def _run(
     return ended.code
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Sockets:
     """The listening sockets for programs, for clients that run events, and for other nodes."""
 
@@ -257,7 +256,7 @@ class _Sockets:
     nodes: socket.socket
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Start:
     base: Paths
     configuration: Configuration

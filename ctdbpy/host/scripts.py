@@ -13,12 +13,12 @@ import re
 import stat
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.children import Child, Children, Exit
-from ctdbpy.values import immutable
 
 SUFFIX: Final = ".script"
 #: The event protocol reports a whole directory in one packet, which may have 16 MiB.
@@ -43,7 +43,7 @@ _OF_THE_SHELL: Final = (126, 127)
 _ANY_X: Final = stat.S_IXUSR | stat.S_IXGRP | stat.S_IXOTH
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Script:
     """A file that is an event script by its name; `name` has no suffix.
 
@@ -56,7 +56,7 @@ class Script:
     is_missing: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ScriptEnd:
     """How a script ended. Times are those of the wall clock.
 

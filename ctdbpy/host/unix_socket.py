@@ -8,11 +8,11 @@ import os
 import socket
 import stat
 import struct
+from dataclasses import dataclass
 from pathlib import Path
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.descriptions import describe_process
-from ctdbpy.values import immutable
 
 PATH_BYTES_MAX = 107
 """The kernel's limit for the path of a Unix socket, less the closing zero byte."""
@@ -25,7 +25,7 @@ ANSWER_TIMEOUT_S = 2.0
 _CREDENTIALS = struct.Struct("iII")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PeerCredentials:
     """The process and user that connected, as the kernel saw them. The pid 0 means another namespace."""
 

@@ -15,10 +15,10 @@ import os
 import stat
 import struct
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.values import immutable
 
 #: The bit in an ioctl's number that means "read". Source: asm/ioctl.h of each architecture.
 _READS: Final = 1 << (
@@ -35,7 +35,7 @@ _NUMBER: Final = struct.Struct("i")
 _DISARM: Final = b"V"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Watchdog:
     """An armed device. timeout_s: its real time, which may differ from the one that was asked for.
 

@@ -7,12 +7,12 @@ Source: Samba's ctdb/protocol/protocol.h (ctdb_sock_addr to ctdb_tickle_list).
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import AddressValueError, IPv4Address, IPv6Address
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_list, write_list
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.constants import UNKNOWN_PNN
@@ -28,7 +28,7 @@ _V6: Final = struct.Struct("!HI16s")
 _SCOPE: Final = struct.Struct("=I")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SockAddr(Structure):
     """An IPv4 or IPv6 address and a port. An empty `host` stands for a structure of zeros.
 
@@ -96,7 +96,7 @@ class SockAddr(Structure):
         return self.host
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Connection(Structure):
     """A TCP connection. When smbd reports one, `src` is the client and `dst` the public address."""
 
@@ -114,7 +114,7 @@ class Connection(Structure):
         return cls(SockAddr.read(reader), SockAddr.read(reader))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PublicIp(Structure):
     """A public IP and its node; `UNKNOWN_PNN` if it has none."""
 
@@ -132,7 +132,7 @@ class PublicIp(Structure):
         return cls(reader.u32("pnn"), SockAddr.read(reader))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PublicIpList(Structure):
     ips: tuple[PublicIp, ...] = ()
 
@@ -144,7 +144,7 @@ class PublicIpList(Structure):
         return cls(read_list(reader, PublicIp, PublicIp.SIZE))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Iface(Structure):
     """An interface that can carry public IPs; `references` is the number of those on it now."""
 
@@ -170,7 +170,7 @@ class Iface(Structure):
         return cls(name, reader.u16("link_state"), reader.u32("references"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class IfaceList(Structure):
     ifaces: tuple[Iface, ...] = ()
 
@@ -182,7 +182,7 @@ class IfaceList(Structure):
         return cls(read_list(reader, Iface, Iface.SIZE))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PublicIpInfo(Structure):
     """A public IP, its interfaces, and the index of the one that carries it (`UNKNOWN_PNN` for none)."""
 
@@ -200,7 +200,7 @@ class PublicIpInfo(Structure):
         return cls(PublicIp.read(reader), reader.u32("active_idx"), IfaceList.read(reader).ifaces)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class AddrInfo(Structure):
     """A public IP to add, delete or announce, its network bits, and its interfaces joined by commas."""
 
@@ -220,7 +220,7 @@ class AddrInfo(Structure):
         return cls(address, mask, reader.string(reader.u32("len"), "iface"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TickleList(Structure):
     """The connections to a public IP. Its next owner sends tickles to their clients."""
 

@@ -6,14 +6,14 @@ Source: docs/protocol.md, "Own controls and messages".
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text
 from ctdbpy.wire.codecs import Structure
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ChangeReport(Structure):
     """The inodes that one node has changed between the last report and `as_of_us` on its monotonic clock.
 

@@ -14,10 +14,10 @@ from __future__ import annotations
 import hmac
 import re
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import ConfigError
-from ctdbpy.values import immutable
 
 ID_LETTERS: Final = 8
 SECRET_BYTES: Final = 32
@@ -34,7 +34,7 @@ _ID: Final = "ctdbpy key id 1"
 _LINE: Final = re.compile(rf"([0-9a-f]{{{ID_LETTERS}}})[ \t]+([0-9a-f]{{{2 * SECRET_BYTES}}})", re.I)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ClusterKey:
     """One shared key. `id` is public: it names the key in logs, tables and on the wire."""
 

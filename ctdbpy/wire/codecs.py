@@ -44,7 +44,7 @@ class Numbers(Structure):
     __slots__ = ()
 
     LAYOUT: ClassVar[struct.Struct]
-    __match_args__: ClassVar[tuple[str, ...]]  # the names of the fields: `immutable` sets it
+    __match_args__: ClassVar[tuple[str, ...]]  # the names of the fields: `dataclass` sets it
 
     def write(self, writer: Writer) -> None:
         numbers = [getattr(self, name) for name in self.__match_args__]

@@ -8,11 +8,11 @@ request that should have none, it is ignored here, too. Source: Samba's ctdb/ser
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Buffer
 from ctdbpy.wire.codecs import (
     I32,
@@ -94,7 +94,7 @@ __all__ = [
 ]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ControlSpec:
     """A control with the codecs of its request and reply. A daemon answers an obsolete one with status -1."""
 

@@ -7,16 +7,16 @@ Source: Samba's ctdb/protocol/protocol.h (ctdb_dbid_map to ctdb_push_record_data
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import ClassVar, Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 from ctdbpy.wire.constants import LMASTER_ANY
 from ctdbpy.wire.records import RecordHeader
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DbIdEntry(Numbers):
     SIZE: ClassVar[int] = 8
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=IB3x")
@@ -25,7 +25,7 @@ class DbIdEntry(Numbers):
     flags: int = 0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DbIdMap(Structure):
     """The databases a node has attached."""
 
@@ -39,7 +39,7 @@ class DbIdMap(Structure):
         return cls(read_list(reader, DbIdEntry, DbIdEntry.SIZE))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class KeyData(Structure):
     """Key and header of a record that its owner has emptied, so that vacuuming can delete it."""
 
@@ -59,7 +59,7 @@ class KeyData(Structure):
         return cls(db_id, RecordHeader.read(reader), reader.counted("key"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PushRecord(Structure):
     """A record that every active node stores at once, if its generation is still the same."""
 
@@ -82,7 +82,7 @@ class PushRecord(Structure):
         )
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TraverseStart(Numbers):
     """A client's request for all records of a database, as messages to `srvid`."""
 
@@ -94,7 +94,7 @@ class TraverseStart(Numbers):
     srvid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TraverseStartExt(Numbers):
     SIZE: ClassVar[int] = 24
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=IIQ?7x")
@@ -105,7 +105,7 @@ class TraverseStartExt(Numbers):
     with_empty: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TraverseAll(Numbers):
     """Asks every node for its records, as controls to node `pnn` with this `reqid`."""
 
@@ -119,7 +119,7 @@ class TraverseAll(Numbers):
     srvid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TraverseAllExt(Numbers):
     SIZE: ClassVar[int] = 32
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=IIIIQ?7x")
@@ -132,7 +132,7 @@ class TraverseAllExt(Numbers):
     with_empty: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PullDbExt(Numbers):
     """Pulls from or pushes to a database of a node. The records travel as messages to `srvid`."""
 
@@ -144,7 +144,7 @@ class PullDbExt(Numbers):
     srvid: int = 0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TransDb(Numbers):
     """A database and the recovery transaction on it; the transaction's id is the new generation."""
 
@@ -155,7 +155,7 @@ class TransDb(Numbers):
     tid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DbVacuum(Numbers):
     SIZE: ClassVar[int] = 5
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=I?")

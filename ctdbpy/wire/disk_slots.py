@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import struct
 import zlib
+from dataclasses import dataclass
 from enum import IntFlag
 from typing import Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 
 #: Any disk writes this much as a whole, in sectors of 512 or of 4096 bytes.
 BLOCK_BYTES: Final = 4096
@@ -47,7 +47,7 @@ class SlotFlag(IntFlag):
 _SERVES: Final = SlotFlag(0)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class GiveUp:
     """A request to node `target`: give up records and addresses. `number` is new for each request."""
 
@@ -55,7 +55,7 @@ class GiveUp:
     number: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class GivenUp:
     """The answer to request `number` of the node `asker`, whose slot had this `boot`."""
 
@@ -64,7 +64,7 @@ class GivenUp:
     boot: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Slot:
     """One node's block.
 

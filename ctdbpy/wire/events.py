@@ -8,11 +8,11 @@ reqid, then a command. There is no padding. Source: Samba's ctdb/event/event_pro
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Buffer, Reader, Writer, encode_text, unpack_numbers
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.nodes import Timeval
@@ -43,7 +43,7 @@ class ScriptAction(IntEnum):
     ENABLE = 1
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RunRequest:
     """Run an event's scripts. `args` is one string, which is split at spaces.
 
@@ -70,7 +70,7 @@ class RunRequest:
         return cls(component, event, _read_text(reader, "args"), reader.u32("timeout"), reader.u32("flags"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StatusRequest:
     """Ask how the scripts of an event ended when it last ran."""
 
@@ -88,7 +88,7 @@ class StatusRequest:
         return cls(_read_name(reader, "component"), _read_name(reader, "event"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ScriptRequest:
     """Enable or disable a script."""
 
@@ -115,7 +115,7 @@ class ScriptRequest:
 Request = RunRequest | StatusRequest | ScriptRequest
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ScriptStatus:
     """How a script ended. `result` is 0, its exit status, or an errno; negative if it could not be run."""
 
@@ -140,7 +140,7 @@ class ScriptStatus:
         return cls(name, begin, end, reader.i32("result"), _read_text(reader, "output"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class EventStatus(Structure):
     """How an event and each of its scripts ended."""
 
@@ -159,7 +159,7 @@ class EventStatus(Structure):
         return cls(summary, tuple(ScriptStatus.read(reader) for _ in range(number)))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Reply:
     """The answer to a request: 0 or an errno. Only a successful StatusRequest gets a status."""
 

@@ -7,17 +7,17 @@ Source: docs/protocol.md, "Own controls and messages".
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.addresses import Connection, SockAddr
 from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DbGeneration(Numbers):
     """The last recovery of a node's copy of a database; INVALID_GENERATION if there is no valid one."""
 
@@ -28,7 +28,7 @@ class DbGeneration(Numbers):
     generation: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DbGenerations(Structure):
     """The generations of all databases that a node has attached."""
 
@@ -50,7 +50,7 @@ ACCOUNT_MAX: Final = 16
 _KIND_MAX: Final = 16
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Reason(Structure):
     """Something that happened to a node, and why.
 
@@ -104,7 +104,7 @@ def reason_text(text: str) -> str:
     return data[: REASON_TEXT_MAX - 3].decode(errors="ignore") + "…"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Reasons(Structure):
     entries: tuple[Reason, ...] = ()
 
@@ -116,7 +116,7 @@ class Reasons(Structure):
         return cls(read_list(reader, Reason, Reason.SIZE_MIN))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReasonReport(Structure):
     """Why nodes are in their present state (`standing`), and what led to it (`events`, the newest last)."""
 
@@ -132,7 +132,7 @@ class ReasonReport(Structure):
         return cls(Reasons.read(reader), Reasons.read(reader))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class EventsWanted(Numbers):
     """Asks a node for its own events with a number above `after`.
 
@@ -146,7 +146,7 @@ class EventsWanted(Numbers):
     wait_ms: int = 0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeEvent(Structure):
     """An event with the number that its node gave it. No other event of that node ever has this number."""
 
@@ -168,7 +168,7 @@ class NodeEvent(Structure):
 EVENTS_TOLD_MAX: Final = 200
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeEvents(Structure):
     """Events of one node, in the order of their numbers.
 
@@ -188,7 +188,7 @@ class NodeEvents(Structure):
         return cls(forgotten, read_list(reader, NodeEvent, NodeEvent.SIZE_MIN))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Placement(Structure):
     """Why a public address is where it is.
 
@@ -210,7 +210,7 @@ class Placement(Structure):
         return cls(SockAddr.read(reader), Reason.read(reader))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Placements(Structure):
     """The placements of several addresses.
 
@@ -245,7 +245,7 @@ class CheckResult(IntEnum):
 CONNECTIONS_NAMED_MAX: Final = 100
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ServedConnections(Structure):
     """How many client connections to public addresses a node's programs serve, and the first of them."""
 
@@ -285,7 +285,7 @@ class ConfigurationAction(IntEnum):
     """Store the cluster file, if the node can use it."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ConfigurationRequest(Structure):
     """A request about a node's configuration.
 
@@ -310,7 +310,7 @@ class ConfigurationRequest(Structure):
         return cls(action, text, _read_text(reader, "replaces", REASON_TEXT_MAX) if reader.remaining else "")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ConfigurationReport(Structure):
     """A node's running configuration, and the one that it would have with the files or text in question.
 
@@ -354,7 +354,7 @@ class TrialStep(IntEnum):
     ROLL_BACK = 3
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TrialRequest(Structure):
     """A step of a trial. trial_id: chosen by the program that begins it; not 0."""
 

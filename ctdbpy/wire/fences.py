@@ -7,10 +7,10 @@ Source: docs/protocol.md, "Own controls and messages".
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 
@@ -29,7 +29,7 @@ class LeftOut(IntEnum):
     GIVEN_UP = 2
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Silence(Numbers):
     """For how long a node has not confirmed to another one that it hears it, and that one's watchdog.
 
@@ -44,7 +44,7 @@ class Silence(Numbers):
     watchdog_ms: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Silences(Structure):
     """One entry for each other node."""
 
@@ -62,7 +62,7 @@ class Silences(Structure):
         return cls(read_entries(reader, Silence, number))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class FenceState(Structure):
     """What a fence device of node `pnn` has answered.
 
@@ -91,7 +91,7 @@ class FenceState(Structure):
         return cls(wall_us, pnn, level, *texts)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class FenceTime(Numbers):
     """How long a fence device took for its answer, and its timeout."""
 
@@ -102,7 +102,7 @@ class FenceTime(Numbers):
     timeout_ms: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class FenceStates(Structure):
     """What a node knows about the fence devices of the others.
 

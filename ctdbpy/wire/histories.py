@@ -9,9 +9,9 @@ Source: docs/protocol.md, "Own controls and messages"; docs/decisions/024.
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple, Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, pack_numbers
 from ctdbpy.wire.codecs import Numbers, Structure
 
@@ -27,7 +27,7 @@ FINAL: Final = 8
 _EPOCH: Final = struct.Struct("=QQQI")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Content(Numbers):
     """What a copy holds: its sequence number, and the digest of its records (0 if it has none)."""
 
@@ -50,7 +50,7 @@ class Epoch(NamedTuple):
     flags: int = 0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class History(Structure):
     """The epochs that a copy has passed through, oldest first.
 
@@ -73,7 +73,7 @@ class History(Structure):
         return cls(origin, width, tuple(map(Epoch._make, _EPOCH.iter_unpack(packed))))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Copy(Structure):
     """A node's copy of a database.
 
@@ -105,7 +105,7 @@ class Copy(Structure):
         return cls(content, history, is_live, is_complete, is_unbroken, has_served, reader.u32("generation"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DbHistory(Structure):
     """The history that a database has when its open transaction is committed."""
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final, Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.cluster_keys import ID_LETTERS, KEYS_MAX
 
 _ID: Final = re.compile(rb"(?<!\S)[0-9a-f]{%d}(?!\S)" % ID_LETTERS)
@@ -45,7 +45,7 @@ def parse_key_ids(data: bytes) -> tuple[str, ...]:
     return tuple(found.decode() for found in _ID.findall(data[:256])[:KEYS_MAX])
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LinkStates:
     """How a node speaks with the others.
 

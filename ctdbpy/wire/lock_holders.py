@@ -7,10 +7,10 @@ One byte for `is_exclusive`, then for each process its pid (u32) and its name (1
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 
 #: A worker sends a report each time a freeze has waited this much longer.
 REPORT_INTERVAL_S: Final = 0.5
@@ -18,7 +18,7 @@ REPORT_INTERVAL_S: Final = 0.5
 _HOLDER: Final = struct.Struct("=I16s")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LockHolder:
     """A process that holds a lock. `program` is its name in the kernel, "" if that is unknown."""
 
@@ -29,7 +29,7 @@ class LockHolder:
         return f"process {self.pid} ({self.program})" if self.program else f"process {self.pid}"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LockHolders:
     """The processes that a freeze waits for. There are none if the worker cannot find out which they are.
 

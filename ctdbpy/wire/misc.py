@@ -7,14 +7,14 @@ Source: Samba's ctdb/protocol/protocol.h (ctdb_tunable to ctdb_g_lock_list).
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import ClassVar, Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, encode_text
 from ctdbpy.wire.codecs import Numbers, Structure
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TunableValue(Structure):
     """A tunable to set."""
 
@@ -31,7 +31,7 @@ class TunableValue(Structure):
         return cls(reader.string(reader.u32("len"), "name"), value)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class VarList(Structure):
     """Names joined by colons. Like upstream's daemon we write a colon first, and readers skip empty names."""
 
@@ -47,7 +47,7 @@ class VarList(Structure):
         return cls(tuple(name for name in text.split(":") if name))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NotifyData(Structure):
     """A message that a client leaves with the daemon, to be sent to `srvid` when the client is gone."""
 
@@ -62,7 +62,7 @@ class NotifyData(Structure):
         return cls(reader.u64("srvid"), reader.counted("data"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class EchoData(Structure):
     """Data to be sent back after this many seconds."""
 
@@ -77,7 +77,7 @@ class EchoData(Structure):
         return cls(reader.u32("timeout"), reader.counted("data"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class PidSrvid(Numbers):
     """A process and a srvid that it has registered; 12 bytes, without alignment."""
 
@@ -88,7 +88,7 @@ class PidSrvid(Numbers):
     srvid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ServerId(Numbers):
     """A process of Samba anywhere in the cluster."""
 
@@ -101,7 +101,7 @@ class ServerId(Numbers):
     unique_id: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class GLock(Structure):
     """One holder of a g_lock, as upstream's `ctdb` tool writes it. Samba itself uses another format."""
 
@@ -123,7 +123,7 @@ class GLock(Structure):
         return cls(kind == 1, ServerId.read(reader))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class GLockRecord(Structure):
     """All holders of a g_lock. They fill the data of its record, without a count."""
 

@@ -7,9 +7,9 @@ Source: docs/protocol.md, "Packets of full size".
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.packets import ReqMessage
 from ctdbpy.wire.srvids import SRVID_PADDING
@@ -25,7 +25,7 @@ WRONG_MTU: Final = "wrong MTU"
 _REPORT: Final = struct.Struct("<8sII16x")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LossReport:
     """IP packets of `size` bytes from the sender do not arrive. is_alone: the sender has no link at all."""
 
@@ -43,7 +43,7 @@ class LossReport:
         return cls(size, bool(flags & 1))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class MtuFault:
     """Large packets between this node and another one are lost, although small ones arrive.
 

@@ -10,7 +10,6 @@ import struct
 from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.addresses import SockAddr
 from ctdbpy.wire.buffers import Reader, Writer, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
@@ -41,7 +40,7 @@ class Timeval(Numbers):
 NEVER: Final = Timeval()
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class VnnMap(Structure):
     """The lmasters, and the generation of the recovery that chose them."""
 
@@ -59,7 +58,7 @@ class VnnMap(Structure):
         return cls(generation, tuple(reader.u32("map") for _ in range(size)))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeEntry(Structure):
     """A node of the nodes file; a deleted one keeps its number and has the address 0.0.0.0."""
 
@@ -78,7 +77,7 @@ class NodeEntry(Structure):
         return cls(reader.u32("pnn"), reader.u32("flags"), SockAddr.read(reader))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeMap(Structure):
     nodes: tuple[NodeEntry, ...] = ()
 
@@ -90,7 +89,7 @@ class NodeMap(Structure):
         return cls(read_list(reader, NodeEntry, NodeEntry.SIZE))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeFlagChange(Numbers):
     SIZE: ClassVar[int] = 12
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=III")
@@ -100,7 +99,7 @@ class NodeFlagChange(Numbers):
     old_flags: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class BanState(Numbers):
     """A node and the seconds for which it is banned; 0 if it is not, or to end its ban."""
 
@@ -111,7 +110,7 @@ class BanState(Numbers):
     time_s: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Uptime(Structure):
     SIZE: ClassVar[int] = 64
 
@@ -129,7 +128,7 @@ class Uptime(Structure):
         return cls(Timeval.read(reader), Timeval.read(reader), Timeval.read(reader), Timeval.read(reader))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ElectionMessage(Structure):
     """A candidate's claim to lead: more connected nodes win, then the earlier `priority_time`."""
 
@@ -152,7 +151,7 @@ class ElectionMessage(Structure):
         return cls(num_connected, Timeval.read(reader), reader.u32("pnn"), reader.u32("node_flags"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SrvidMessage(Numbers):
     """Where to send the answer to a message; srvid 0 if none is wanted."""
 
@@ -163,7 +162,7 @@ class SrvidMessage(Numbers):
     srvid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DisableMessage(Numbers):
     """Ask the leader to run no takeover runs or recoveries for some seconds; 0 allows them again."""
 

@@ -9,10 +9,10 @@ ctdb/protocol/protocol_call.c.
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Buffer, Reader, encode_text, pack_numbers, unpack_numbers
 from ctdbpy.wire.constants import (
     HEADER_SIZE,
@@ -26,7 +26,7 @@ from ctdbpy.wire.constants import (
 _HEADER: Final = struct.Struct("=8I")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Header:
     """The header of any packet, read without the packet's body."""
 
@@ -38,7 +38,7 @@ class Header:
     reqid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Packet:
     """Base class of packets: the fields of the header that a sender chooses, and the encoding."""
 
@@ -75,7 +75,7 @@ class _Packet:
         return ProtocolError(f"cannot encode {type(self).__name__!r}: {reason}")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReqCall(_Packet):
     """Asks for a record. `hopcount` says how often the call has been forwarded on its way to the dmaster."""
 
@@ -102,7 +102,7 @@ class ReqCall(_Packet):
         return cls(*header, flags, db_id, callid, hopcount, key, calldata)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReplyCall(_Packet):
     OPERATION: ClassVar[Operation] = Operation.REPLY_CALL
 
@@ -117,7 +117,7 @@ class ReplyCall(_Packet):
         return cls(*header, body.i32("status"), body.counted("data"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReplyError(_Packet):
     """A call that failed."""
 
@@ -135,7 +135,7 @@ class ReplyError(_Packet):
         return cls(*header, body.i32("status"), body.string(body.u32("msglen"), "message"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReqDmaster(_Packet):
     """The dmaster gives a record away.
 
@@ -165,7 +165,7 @@ class ReqDmaster(_Packet):
         return cls(*header, db_id, rsn, dmaster, key, data, _read_record_flags(body))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReplyDmaster(_Packet):
     """Brings a record to its new dmaster.
 
@@ -193,7 +193,7 @@ class ReplyDmaster(_Packet):
         return cls(*header, db_id, rsn, key, data, _read_record_flags(body), former)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReqMessage(_Packet):
     OPERATION: ClassVar[Operation] = Operation.REQ_MESSAGE
 
@@ -208,7 +208,7 @@ class ReqMessage(_Packet):
         return cls(*header, body.u64("srvid"), body.counted("data"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReqControl(_Packet):
     """A request to a daemon. `client_id` is 0, unless a daemon forwards a request of its client."""
 
@@ -230,7 +230,7 @@ class ReqControl(_Packet):
         return cls(*header, opcode, srvid, client_id, flags, body.take(datalen, "data"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReplyControl(_Packet):
     """The answer to a control. The error text is sent without a NUL, but may arrive with one."""
 
@@ -250,7 +250,7 @@ class ReplyControl(_Packet):
         return cls(*header, status, body.take(datalen, "data"), body.string(errorlen, "error"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReqKeepalive(_Packet):
     """A sign of life. `version` is major << 16 | minor; 0 from old daemons that do not send it."""
 
@@ -269,7 +269,7 @@ class ReqKeepalive(_Packet):
         return cls(*header, body.u32("version"), body.u32("uptime"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ReqTunnel(_Packet):
     OPERATION: ClassVar[Operation] = Operation.REQ_TUNNEL
 

@@ -16,7 +16,6 @@ from functools import cached_property, lru_cache
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_entries, write_list
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.extensions import reason_text
@@ -174,7 +173,7 @@ def _cleaned(fields: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...]
     return tuple((reason_text(name), reason_text(text)) for name, text in fields)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Profiles(Structure):
     """The profiles of several nodes."""
 

@@ -7,10 +7,10 @@ Source: Samba's ctdb/protocol/protocol.h (ctdb_ltdb_header), ctdb/include/ctdb_p
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Buffer, Reader, Writer, encode_text, pack_numbers, unpack_numbers
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.constants import Operation
@@ -31,7 +31,7 @@ _REC_BUFFER: Final = struct.Struct("=II")
 _U32: Final = 0xFFFFFFFF
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RecordHeader:
     """The 24 bytes before the data of every record in a CTDB database.
 
@@ -60,7 +60,7 @@ class RecordHeader:
         return cls.unpack(reader.take(cls.SIZE, "header"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RecData(Structure):
     """A record that is sent to a node or client. `data` nearly always begins with the record's header."""
 
@@ -126,7 +126,7 @@ class RecData(Structure):
         return cls.unpack(reader.rest())
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RecBuffer(Structure):
     """Records of one database back to back: what is pulled, pushed, committed and vacuumed."""
 

@@ -6,10 +6,10 @@ Source: docs/protocol.md.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries
 from ctdbpy.wire.codecs import Structure
 
@@ -26,7 +26,7 @@ class ReclaimStep(IntEnum):
     REPEAT_CALLS = 3
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Reclaim(Structure):
     """The request RECLAIM. step: a `ReclaimStep`."""
 
@@ -46,7 +46,7 @@ def transaction_lock_key(db_id: int) -> bytes:
     return b"transaction_db_0x%08x\0" % db_id
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class CommitNotice(Structure):
     """The sender has stored the commit with this number. The record engine reads `lock_key` by itself."""
 
@@ -67,7 +67,7 @@ class CommitNotice(Structure):
         return cls(*numbers, reader.take(_KEY_BYTES, "lock_key"))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RemoteCopy(Structure):
     """A remote node's frozen copy of a database.
 
@@ -92,7 +92,7 @@ class RemoteCopy(Structure):
         return cls(*numbers, decode_text(reader.counted("name")))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class RemoteCopies(Structure):
     """The answer to STAND_BY: all databases of a remote node."""
 

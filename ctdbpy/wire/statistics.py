@@ -7,9 +7,9 @@ Source: Samba's ctdb/protocol/protocol.h (ctdb_latency_counter, ctdb_statistics,
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, pack_numbers, read_entries
 from ctdbpy.wire.codecs import Numbers, Structure
 from ctdbpy.wire.nodes import NEVER, Timeval
@@ -21,7 +21,7 @@ _BUCKETS: Final = struct.Struct(f"={BUCKETS}I")
 _NO_BUCKETS: Final = (0,) * BUCKETS
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LatencyCounter(Numbers):
     """How long something took: the number of times, and the least, most and total seconds."""
 
@@ -34,7 +34,7 @@ class LatencyCounter(Numbers):
     total: float = 0.0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodePackets(Numbers):
     """Packets from and to other nodes by kind."""
 
@@ -52,7 +52,7 @@ class NodePackets(Numbers):
     req_tunnel: int = 0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ClientPackets(Numbers):
     """Packets from clients by kind."""
 
@@ -65,7 +65,7 @@ class ClientPackets(Numbers):
     req_tunnel: int = 0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Timeouts(Numbers):
     SIZE: ClassVar[int] = 12
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=3I")
@@ -75,7 +75,7 @@ class Timeouts(Numbers):
     traverse: int = 0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LockStatistics(Structure):
     """Waits for locks, by result and by how long they took.
 
@@ -105,7 +105,7 @@ class LockStatistics(Structure):
         return cls(calls, current, pending, failed, LatencyCounter.read(reader), _read_buckets(reader))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Statistics(Structure):
     """All counters of a node, counted from `start` to `current`."""
 
@@ -201,7 +201,7 @@ _STATISTICS_CALLS: Final = (
 )
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class StatisticsList(Structure):
     """A node's counters interval by interval, newest first; upstream always sends 100."""
 
@@ -220,7 +220,7 @@ class StatisticsList(Structure):
         return cls(read_entries(reader, Statistics, number))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HotKey:
     """A key that migrates often. `count`: its most migrations within a second; hops in upstream's daemon."""
 
@@ -228,7 +228,7 @@ class HotKey:
     key: bytes
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DbStatistics(Structure):
     """The counters of one database. `hot_keys` leaves out empty slots."""
 

@@ -9,10 +9,9 @@ ctdb/common/tunable.c and ctdb-tunables(7).
 from __future__ import annotations
 
 import struct
-from dataclasses import fields, replace
+from dataclasses import dataclass, fields, replace
 from typing import ClassVar, Final, Self
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.buffers import Reader, Writer, pack_numbers
 from ctdbpy.wire.codecs import Structure
 
@@ -20,7 +19,7 @@ from ctdbpy.wire.codecs import Structure
 SILENCE_MS_MIN: Final = 200
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TunableSpec:
     """The description of a tunable.
 
@@ -52,7 +51,7 @@ class TunableSpec:
         return f"{value} is more than {self.most} {self.unit}" if value > self.most else ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Tunables(Structure):
     """The values of all tunables. The defaults here are the defaults everywhere.
 

@@ -7,17 +7,17 @@ Source: docs/reference 3.4, 7.17 (Samba 4.20 and newer).
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.errors import ConfigError
-from ctdbpy.values import immutable
 
 _PNN_MAX = 0xFFFFFFFE
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Home:
     """The home node of a public IP, and the line of the file that names it."""
 

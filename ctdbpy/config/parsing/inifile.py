@@ -10,13 +10,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-
-from ctdbpy.values import immutable
+from dataclasses import dataclass
 
 _BLANKS = re.compile(r"[ \t\r\f\v]+")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Section:
     """A `[name]` line, with the name as written."""
 
@@ -24,7 +23,7 @@ class Section:
     name: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Option:
     """A `name = value` line. `value` is None if there is no equals sign."""
 
@@ -33,7 +32,7 @@ class Option:
     value: str | None
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Malformed:
     """Any other line. Upstream stops reading the file at such a line, without an error."""
 

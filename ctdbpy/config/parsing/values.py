@@ -9,12 +9,12 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
-from ctdbpy.values import immutable
 from ctdbpy.wire.link_security import LinkSecurity
 
 INT_MAX = 2**31 - 1
@@ -39,7 +39,7 @@ class Invalid(Exception):
     """A value is not valid. The text says why and how to correct it. Callers in `config` always catch it."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Context:
     """Used when a value is parsed: the directory of scripts, and a function that takes warnings."""
 

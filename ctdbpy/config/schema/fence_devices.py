@@ -10,8 +10,6 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-from ctdbpy.values import immutable
-
 #: Time limit for a device, in seconds, if the file sets none.
 TIMEOUT_S: Final = 20
 #: The same for the shared disk. A node that runs answers within two seconds.
@@ -106,7 +104,7 @@ class FenceDevice:
 Levels = tuple[tuple[FenceDevice, ...], ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SwitchModel:
     """How a power switch speaks SNMP: `status` and `control` are object identifiers with {outlet} in them."""
 

@@ -10,10 +10,9 @@ import os
 import re
 from collections import deque
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
-
-from ctdbpy.values import immutable
 
 MOUNTS: Final = Path("/proc/self/mountinfo")
 #: The kernel follows at most this many symbolic links.
@@ -52,7 +51,7 @@ _OF_CLUSTERS: Final = frozenset(
 _ESCAPED: Final = re.compile(r"\\([0-7]{3})")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Mount:
     """A mounted file system. `root` is the directory of it that is visible at `place`."""
 

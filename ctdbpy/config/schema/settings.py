@@ -6,7 +6,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ctdbpy.config.parsing.files import read_text
@@ -16,11 +16,10 @@ from ctdbpy.config.parsing.values import Context, Invalid, Quorum, Value
 from ctdbpy.config.schema.old_names import advice
 from ctdbpy.config.schema.table import SETTINGS, SettingSpec
 from ctdbpy.errors import ConfigError
-from ctdbpy.values import immutable
 from ctdbpy.wire.link_security import LinkSecurity
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Settings:
     """All settings of ctdb.conf. For a directory that is None, `Paths` has the default."""
 

@@ -7,12 +7,12 @@ Source: docs/storage.md.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.parsing.values import Context, Invalid, read_command
 from ctdbpy.config.schema import mounts
-from ctdbpy.values import immutable
 
 CEPHFS: Final = "cephfs"
 GLUSTERFS: Final = "glusterfs"
@@ -20,7 +20,7 @@ GLUSTERFS: Final = "glusterfs"
 NONE: Final = "none"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class FileSystem:
     """A file system with a built-in driver. `timeout_s`: how long it waits for a dead node by default."""
 

@@ -8,6 +8,7 @@ the same file. Source: ctdb.conf(5) of 4.17 and of newest master.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from ctdbpy.config.parsing.quantities import truth, whole_number
 from ctdbpy.config.parsing.values import (
@@ -32,10 +33,9 @@ from ctdbpy.config.parsing.values import (
 )
 from ctdbpy.config.schema.cluster_lock import read_deprecated_lock, read_lock
 from ctdbpy.config.schema.storage import read_storage_driver
-from ctdbpy.values import immutable
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class SettingSpec:
     """A setting: its place in the file, its field in `Settings`, and the function that parses its value."""
 

@@ -13,7 +13,7 @@ import json
 import os
 import re
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,7 +23,6 @@ from ctdbpy.config.parsing.quantities import truth
 from ctdbpy.config.parsing.values import Invalid
 from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, kind_of, parse_yaml
 from ctdbpy.errors import ConfigError
-from ctdbpy.values import immutable
 
 #: SCSI has one byte for the number. LUN 0 is the controller that tgtd creates itself.
 LUN_MAX: Final = 255
@@ -49,7 +48,7 @@ _LOST: Final = "lost"
 _SECRET: Final = re.compile(r"[!-~]{12,16}")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Lun:
     """A disk: a file on the cluster file system. `identifier` is its NAA name, 32 hexadecimal digits."""
 
@@ -62,7 +61,7 @@ class Lun:
     identifier: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Target:
     """A target at one public address, to which initiators log in. Without a user, `password` is ""."""
 
@@ -75,7 +74,7 @@ class Target:
     luns: tuple[Lun, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Declaration:
     """All targets of the cluster."""
 

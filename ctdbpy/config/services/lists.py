@@ -4,20 +4,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.errors import ConfigError, ServiceError
-from ctdbpy.values import immutable
 
 #: Value of CTDB_PER_IP_ROUTING_CONF that means: no file, use the network of each public address.
 AUTO: Final = "__auto_link_local__"
 _FOLLOWER_ONLY: Final = "follower-only"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Member:
     """A node of a group (NAT gateway or LVS), by its private address."""
 
@@ -25,7 +25,7 @@ class Member:
     may_lead: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Route:
     """A route for packets from a public address. `gateway` is "" if the destination is directly reachable."""
 

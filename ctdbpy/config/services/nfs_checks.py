@@ -7,13 +7,12 @@ Source: the head of upstream's 60.nfs.script. Newer releases also have service_s
 from __future__ import annotations
 
 import shlex
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.errors import ConfigError
-from ctdbpy.values import immutable
 
 #: RPC services that 60.nfs can check without a command.
 KNOWN: Final = ("portmapper", "status", "nfs", "mountd", "nlockmgr", "rquotad")
@@ -21,7 +20,7 @@ _FAMILIES: Final = ("tcp", "tcp6", "udp", "udp6")
 _CALLOUT: Final = "CTDB_NFS_CALLOUT"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Check:
     """The check of one service.
 

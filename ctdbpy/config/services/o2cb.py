@@ -17,7 +17,6 @@ from ctdbpy.config.legacy.script_options import parse_plain_options
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.errors import ConfigError
-from ctdbpy.values import immutable
 
 CLUSTERS: Final = Path("/etc/ocfs2/cluster.conf")
 PORT_DEFAULT: Final = 7777
@@ -38,7 +37,7 @@ THRESHOLD: Final = "O2CB_HEARTBEAT_THRESHOLD"
 LOOP_S: Final = 2
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Number:
     """A number among the settings. attribute: the kernel's name of it, below the cluster in configfs."""
 

@@ -8,6 +8,7 @@ import os
 import re
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -22,7 +23,6 @@ from ctdbpy.config.services import iscsi_targets
 from ctdbpy.config.services.lists import AUTO, read_members, read_routes
 from ctdbpy.config.services.nfs_checks import check_files, read_check
 from ctdbpy.errors import ConfigError, ServiceError
-from ctdbpy.values import immutable
 
 _ETC: Final = "/etc/ctdb/"
 _SHELL_LIMIT_S: Final = 10.0
@@ -153,7 +153,7 @@ def _texts_of_scripts(directory: Path) -> str:
 # -- files that options name ------------------------------------------------------------------------
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Named:
     """Options that name files."""
 

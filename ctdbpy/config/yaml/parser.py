@@ -9,13 +9,13 @@ first word. Duplicate keys are errors, too.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Final
 
 import yaml
 
 from ctdbpy.config.yaml.error_hints import explain
 from ctdbpy.errors import ConfigError
-from ctdbpy.values import immutable
 
 _NULL: Final = "tag:yaml.org,2002:null"
 #: The tag `!!str` is allowed: all values are texts here.
@@ -26,7 +26,7 @@ _NO_ANCHORS: Final = "a value that begins with '&' needs quotes around it, else 
 _SHOWN_MAX: Final = 60
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Scalar:
     """A value as written, without quotes. `is_null` is True if it is empty or `null`."""
 
@@ -35,7 +35,7 @@ class Scalar:
     is_null: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Sequence:
     """A list."""
 
@@ -43,7 +43,7 @@ class Sequence:
     items: tuple[Tree, ...]
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Mapping:
     """Keys with values, in the order of the file."""
 

@@ -8,6 +8,7 @@ it off from both. `admin.configuration.rollback` decides whether a change is con
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.configuration.drift import Configuration
@@ -15,14 +16,13 @@ from ctdbpy.core.effects import LogLevel, SetLogLevel
 from ctdbpy.core.inputs import PublicAddress
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import State
-from ctdbpy.values import immutable
 from ctdbpy.wire.extensions import TRIAL_S_MAX, TrialRequest, TrialStep
 from ctdbpy.wire.tunables import Tunables
 
 _TROUBLE: Final = "rollback"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Trial:
     """A trial, and what the node ran with before it."""
 

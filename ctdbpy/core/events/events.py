@@ -7,16 +7,16 @@ Source: docs/reference 4.1, 4.2.
 from __future__ import annotations
 
 import errno
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel, LookAtScripts, RunEvent, StopEvent
 from ctdbpy.core.inputs import EventEnded, ScriptsSeen
 from ctdbpy.core.procedures import Pending, Promise
 from ctdbpy.core.state import State
-from ctdbpy.values import immutable
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Event:
     """What holds for an event on every node.
 
@@ -47,7 +47,7 @@ EVENTS: Final = {
 }
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class EventResult:
     """How an event ended, as in `inputs.EventEnded`. `text` explains a failure.
 

@@ -14,12 +14,11 @@ Source: docs/reference 7.14, 7.17.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.core.failover.allocation import Address, Plan
 from ctdbpy.core.failover.slices import DECODED, Sliced, at_once
-from ctdbpy.values import immutable
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.structures import PublicIp, SockAddr
 
@@ -34,7 +33,7 @@ _WORDS: Final = (
 )
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Answer:
     """A connected node's answers to GET_PUBLIC_IPS: all addresses it knows, and those it could serve now.
 
@@ -47,7 +46,7 @@ class Answer:
     fallback: tuple[PublicIp, ...] = ()
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Survey:
     """All answers together. `holders` has, for each address, the nodes that say that they have it."""
 
@@ -80,7 +79,7 @@ class Survey:
         return Survey(tuple(addresses), self.holders)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Transfer:
     """The orders for one address: some nodes release it, then one takes it.
 

@@ -9,7 +9,7 @@ Source: docs/reference 7.14; docs/allocation.md.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import count
 from typing import Final
 
@@ -33,7 +33,6 @@ from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.constants import ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import PublicIpList
@@ -44,7 +43,7 @@ NOTES_MAX: Final = 20
 SURVEYS_MAX: Final = 3
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Decision:
     """The nodes that were asked, their answers, and the plan made from these."""
 

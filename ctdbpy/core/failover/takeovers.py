@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.deadlines import earliest
@@ -23,7 +24,6 @@ from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
-from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import I32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
 from ctdbpy.wire.srvids import SRVID_SERVER_RANGE, SRVID_TAKEOVER_RUN, in_range, srvid_of_server
@@ -50,7 +50,7 @@ AGAIN_MAX_S: Final = 30.0
 HAND_OVER_AGAIN_S: Final = 0.5
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Request:
     message: SrvidMessage
     at_s: float

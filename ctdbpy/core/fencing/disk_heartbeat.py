@@ -17,7 +17,6 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.core.inputs import DiskSight, DiskState
-from ctdbpy.values import immutable
 from ctdbpy.wire.disk_slots import GivenUp, GiveUp, Slot, SlotFlag
 
 #: A node writes its block this often, as OCFS2's nodes do. It writes at once if it has something to tell.
@@ -44,7 +43,7 @@ def judge(silent_s: float, threshold: int) -> DiskState:
     return DiskState.SLOW if silent_s >= SLOW_S else DiskState.WORKS
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Seen:
     """The disk says something new about another node."""
 
@@ -52,19 +51,19 @@ class Seen:
     sight: DiskSight
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Confirmed:
     """A node has given up its records and addresses, as request `number` asked."""
 
     number: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Rival:
     """Another host writes into this node's block."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class EndDaemon:
     """Others have asked this node to give up, and its daemon does not."""
 

@@ -12,14 +12,13 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.values import immutable
 from ctdbpy.wire.constants import Capability, NodeFlag, RecoveryMode
 
 #: How soon the leader looks again if it waits for something that no event announces.
 POLL_S: Final = 0.1
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeView:
     """What one connected node reports about itself."""
 

@@ -13,7 +13,7 @@ Source: docs/protocol.md, "Own controls and messages".
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
@@ -21,7 +21,6 @@ from ctdbpy.core.messaging.requests import Request
 from ctdbpy.core.model.node_history import FLAGS, SAYS_SO, SUSPENDED, TROUBLE
 from ctdbpy.core.state import Client, State
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ACCOUNT_MAX
@@ -57,7 +56,7 @@ _LEAVING: Final = "leaving"
 _ORDER_LIMIT_S: Final = 10.0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Order:
     text: str
     until_s: float

@@ -3,17 +3,17 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.state import Client
-from ctdbpy.values import immutable
 from ctdbpy.wire.packets import ReqControl
 
 #: Status of the answer if an operation has failed.
 FAILED: Final = -1
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Reply:
     """The answer to a control. The text of an error is sent, too, though most clients ignore it."""
 
@@ -34,7 +34,7 @@ def refuse(reason: str, status: int = FAILED) -> Reply:
     return Reply(status, b"", reason)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class ClientAsker:
     """A local program waits for the answer."""
 
@@ -42,7 +42,7 @@ class ClientAsker:
     reqid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class NodeAsker:
     """Another node waits for the answer."""
 
@@ -50,7 +50,7 @@ class NodeAsker:
     reqid: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class OwnAsker:
     """A procedure of this node waits for the answer."""
 
@@ -60,7 +60,7 @@ class OwnAsker:
 Asker = ClientAsker | NodeAsker | OwnAsker | None
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Request:
     """A control for this node.
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -16,7 +17,6 @@ from ctdbpy.core.effects import LogLevel, ReplyToClient, ReplyToNode, SendContro
 from ctdbpy.core.messaging.requests import OK, Asker, ClientAsker, NodeAsker, OwnAsker, Reply, Request, refuse
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import Client, State
-from ctdbpy.values import immutable
 from ctdbpy.wire.constants import BROADCASTS, CONTROL_TIMED_OUT, CURRENT_NODE, ControlFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReplyControl, ReqControl
@@ -34,7 +34,7 @@ _FIRST_REQID: Final = 0x7FFFFFFF - 200
 _LAST_REQID: Final = 0x7FFFFFFF
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Pending:
     """A control sent to another node. `answered` is called with the reply."""
 

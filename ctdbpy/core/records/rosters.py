@@ -9,16 +9,15 @@ Source: docs/decisions/024.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
 
 from ctdbpy.core.quorum import Quorum, Rule
 from ctdbpy.core.state import State
-from ctdbpy.values import immutable
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Roster:
     """The members of the last recovery that a node knows of. It need not be among them.
 
@@ -63,7 +62,7 @@ class Standing(Enum):
     UNKNOWN = "unknown"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Holding:
     """What a node says about its persistent databases in its profile."""
 

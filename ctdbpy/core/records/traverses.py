@@ -18,7 +18,6 @@ from ctdbpy.core.effects import HoldJob, JobKind, LogLevel
 from ctdbpy.core.jobs import Job, Jobs, Outcome
 from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.state import Client, Database, State
-from ctdbpy.values import immutable
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecData
@@ -44,7 +43,7 @@ class _Asked:
     job: Job | None = None
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Served:
     """This node's part of a traverse that another node has asked for."""
 

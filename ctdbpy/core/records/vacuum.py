@@ -10,6 +10,7 @@ Source: docs/reference 7.5.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from ctdbpy.core.effects import JobKind, LogLevel
@@ -20,7 +21,6 @@ from ctdbpy.core.ports import Busy
 from ctdbpy.core.procedures import Cancelled, Procedure, Runner
 from ctdbpy.core.state import Database, Freeze, State
 from ctdbpy.errors import ProtocolError
-from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.controls import Control
@@ -44,7 +44,7 @@ _READ_ONLY: Final = int(RecordFlag.RO_FLAGS)
 _HAS_COPIES: Final = int(RecordFlag.MIGRATED_WITH_DATA)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Sorted:
     """Empty records by what has to be done: delete here, ask other nodes first, or leave to their lmaster.
 

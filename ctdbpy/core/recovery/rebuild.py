@@ -18,6 +18,7 @@ Source: docs/reference 7.10.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
 
@@ -33,7 +34,6 @@ from ctdbpy.core.recovery.pulls import MergedRecords, Pull
 from ctdbpy.core.recovery.remote_copies import Fetched
 from ctdbpy.core.recovery.sources import Sources, has_histories
 from ctdbpy.core.state import State
-from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import U32, Str0
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control
@@ -54,7 +54,7 @@ _NO_REMOTE: Final[Mapping[int, Fetched]] = MappingProxyType({})
 _NO_COPIES: Final[Mapping[int, frozenset[int]]] = MappingProxyType({})
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DatabaseToRebuild:
     """A database to rebuild: its kind, and the nodes that have it attached already."""
 

@@ -6,13 +6,13 @@ from __future__ import annotations
 import struct
 from collections import Counter
 from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from ctdbpy.core.messaging.requests import Reply
 from ctdbpy.core.messaging.routing import Routing
 from ctdbpy.core.recovery.control_round import ControlRound, Failed, decode_reply
-from ctdbpy.values import immutable
 from ctdbpy.wire.codecs import U64, StructureCodec
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
@@ -25,7 +25,7 @@ BYTES_MAX: Final = 1 << 30
 _BUFFER_HEAD: Final = struct.Struct("=II")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Fetched:
     """By database: what a stopped remote node says about its copy, and the buffers with its records."""
 

@@ -10,17 +10,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.store.tdb import MUTEX_LOCKING, Tdb
-from ctdbpy.values import immutable
 
 #: Nobody is told of a shorter wait; and of a longer one as often.
 LONG_S: Final = 10.0
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LockWait:
     """A process that waits for one record's lock, or for those of a whole database.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
@@ -15,13 +15,12 @@ from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
 from ctdbpy.store.databases import DatabaseKind, file_name, open_database
 from ctdbpy.store.tdb import CLEAR_IF_FIRST, NOLOCK, NOSYNC, Tdb
-from ctdbpy.values import immutable
 from ctdbpy.wire.constants import BROADCASTS, DbFlag
 
 _T = TypeVar("_T")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class FileLayout:
     """Where database files are and how to open them."""
 
@@ -32,7 +31,7 @@ class FileLayout:
     mutexes: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Reader:
     """The receiver of records that are sent in bulk: a local client, or another node."""
 

@@ -14,7 +14,7 @@ import os
 import sys
 from collections import deque
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,7 +26,6 @@ from ctdbpy.host import interface_script
 from ctdbpy.host.logging.logs import NOTICE
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.host.scripts import Script, ScriptEnd, ScriptsRun, enable_script, last_words, list_scripts
-from ctdbpy.values import immutable
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -47,7 +46,7 @@ NOTIFY_LIMIT_S: Final = 60.0
 NOTICES_MAX: Final = 100
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Order:
     """An event to run.
 
@@ -63,7 +62,7 @@ class Order:
     waits: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Outcome:
     """How an event ended.
 
@@ -79,7 +78,7 @@ class Outcome:
     has_nfs: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class LastRun:
     """Results of an event's last run that was not cancelled. `summary`: 0, or the result that failed it."""
 

@@ -11,10 +11,9 @@ import os
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
-
-from ctdbpy.values import immutable
 
 _IN_MODIFY: Final = 0x2
 _IN_ATTRIB: Final = 0x4
@@ -34,7 +33,7 @@ _READ_BYTES: Final = 1 << 16
 _EVENT: Final = struct.Struct("=iI4xI")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Change:
     """A change in a watched directory. name: "" for the directory itself. is_last: The watch has ended."""
 

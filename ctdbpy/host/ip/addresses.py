@@ -14,6 +14,7 @@ import select
 import socket
 import time
 from collections.abc import Callable, Collection
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -21,7 +22,6 @@ from ctdbpy.host.ip import connections, netlink
 from ctdbpy.host.ip.announcements import text_of
 from ctdbpy.host.ip.connections import RawSender, TcpSocket
 from ctdbpy.host.ip.netlink import InterfaceAddress, Link, Netlink
-from ctdbpy.values import immutable
 
 #: How long to wait until the kernel has made a new IPv6 address usable.
 LOCAL_LIMIT_S: Final = 0.1
@@ -30,7 +30,7 @@ LOCAL_LIMIT_S: Final = 0.1
 _PROMOTE_PATH: Final = "/proc/sys/net/ipv4/conf/{interface}/promote_secondaries"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HostSnapshot:
     """A snapshot: interfaces by number, and for each address the interfaces that carry it."""
 

@@ -23,6 +23,7 @@ import socket
 import struct
 import time
 from collections.abc import Collection, Iterator
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -30,7 +31,6 @@ from ctdbpy.host.ip.announcements import text_of
 from ctdbpy.host.ip.connections import FAMILY
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.ip.nftables import Nftables
-from ctdbpy.values import immutable
 
 #: Time limits for programs to answer, for programs to close, and for answers to arrive. The kernel repeats
 #: lost packets after 0.2 to 0.5 s.
@@ -91,7 +91,7 @@ _SENT_AT: Final = 44
 _RECEIVED_AT: Final = 52
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Talk:
     """A connection, and the data that waits in it. has_ended: its program has closed it."""
 

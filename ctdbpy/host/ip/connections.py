@@ -18,6 +18,7 @@ import socket
 import struct
 import time
 from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.host.ip.netlink import Netlink
@@ -30,7 +31,6 @@ from ctdbpy.host.ip.raw_packets import (
     segment,
     tickle,
 )
-from ctdbpy.values import immutable
 
 #: The netlink family that reports on sockets.
 FAMILY: Final = 4
@@ -64,7 +64,7 @@ _SO_ATTACH_FILTER: Final = 26
 _FILTER: Final = struct.Struct("=HBBI")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class TcpSocket:
     """A socket of this host. `identity` is the kernel's name for it.
 

@@ -14,12 +14,12 @@ import struct
 from array import array
 from collections.abc import Mapping
 from contextlib import closing, suppress
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink, raw_packets
 from ctdbpy.host.ip.raw_packets import ArpKind
-from ctdbpy.values import immutable
 
 #: Ask this long after an address was put. By then, its last owner knows that it has moved.
 FIRST_S: Final = 1.0
@@ -39,7 +39,7 @@ _ONLY_ANSWERS: Final = (
 )
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Rival:
     hardware_address: bytes
     heard_s: float

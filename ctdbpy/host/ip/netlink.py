@@ -14,10 +14,10 @@ import os
 import socket
 import struct
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.values import immutable
 
 #: The kernel sends its answers in parts of at most half this size.
 READ_BYTES: Final = 1 << 16
@@ -72,7 +72,7 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 _ERRNO: Final = struct.Struct("=i")
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Link:
     """An interface. `hardware`: its kind (ARPHRD). `broadcast`: the hardware address of all neighbours."""
 
@@ -84,7 +84,7 @@ class Link:
     broadcast: bytes = b"\xff" * 6
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class InterfaceAddress:
     """An address, as bytes, on the interface with the number `index`."""
 

@@ -15,9 +15,9 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 
 from ctdbpy.errors import HostError
-from ctdbpy.values import immutable
 
 OUTPUT_BYTES_MAX = 64 * 1024
 READ_BYTES = 16 * 1024
@@ -25,7 +25,7 @@ DEATH_TIMEOUT_S = 5.0
 """How long a process may take to vanish after SIGKILL. One that takes longer hangs in the kernel."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Exit:
     """How a child ended. `status` is its exit status, or None if a signal ended it."""
 

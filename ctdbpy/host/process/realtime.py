@@ -8,8 +8,7 @@ import errno
 import os
 import resource
 from contextlib import suppress
-
-from ctdbpy.values import immutable
+from dataclasses import dataclass
 
 MCL_CURRENT = 1
 MCL_FUTURE = 2
@@ -24,7 +23,7 @@ NICE = -20
 """The nice value that gets the most processor time."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Outcome:
     """Whether it worked, and a line for the log. If it failed, the line says why and what to do."""
 

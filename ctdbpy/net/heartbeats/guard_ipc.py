@@ -11,11 +11,11 @@ from __future__ import annotations
 import socket
 import struct
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final
 
 from ctdbpy.net.heartbeats.notices import NOTICE
-from ctdbpy.values import immutable
 from ctdbpy.wire.cluster_keys import HEARTBEAT, ClusterKey
 
 #: pnn, UDP port of all nodes, flags `_REALTIME` and `_CARRIES`.
@@ -35,7 +35,7 @@ _REALTIME, _CARRIES = 1, 2
 PEERS, GUARDED, LIMITS, TELL, CARRIED, KEYS, FAR = 1, 2, 3, 4, 5, 6, 7
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Hello:
     """The first thing that a guard is told."""
 
@@ -46,7 +46,7 @@ class Hello:
     carries: bool = True
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Carried:
     """A heartbeat that travels by a node's link. pnn: the node at the other end."""
 
@@ -54,7 +54,7 @@ class Carried:
     data: bytes
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Words:
     """A line for the log. done: what it reports has worked."""
 

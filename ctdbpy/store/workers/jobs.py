@@ -43,12 +43,12 @@ from __future__ import annotations
 import os
 import socket
 import struct
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final
 
 from ctdbpy.errors import ProtocolError
 from ctdbpy.store.bulk import LMASTER_ANY
-from ctdbpy.values import immutable
 
 _REQUEST: Final = struct.Struct("=IIBBHII")
 _ANSWER: Final = struct.Struct("=IIiI")
@@ -104,7 +104,7 @@ class Kind(IntEnum):
     KEEP = 24
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Database:
     """The database that a job works on, with the flags of the daemon's handle.
 
@@ -119,7 +119,7 @@ class Database:
     is_frozen: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Traverse:
     """Read all records; from a volatile database only those with `owner` as dmaster.
 
@@ -136,7 +136,7 @@ class Traverse:
         return _TRAVERSE.pack(self.reqid, self.owner, self.with_empty, self.limit)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Pull:
     """Read all records for a recovery, or only those that belong to `lmaster` in the map `lmasters`."""
 
@@ -149,7 +149,7 @@ class Pull:
         return _PULL.pack(self.lmaster, self.limit, len(self.lmasters)) + _pack_map(self.lmasters)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Buffer:
     """A rec_buffer to be stored on node `pnn`."""
 
@@ -165,28 +165,28 @@ class _Buffer:
         return _STORE.pack(self.pnn, len(self.lmasters)) + _pack_map(self.lmasters)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Push(_Buffer):
     """Store a rec_buffer in the transaction of a frozen database, by the rules of recovery."""
 
     kind: ClassVar[Kind] = Kind.PUSH
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Update(_Buffer):
     """Store a rec_buffer by the rules of UPDATE_RECORD: see `bulk.update_records`."""
 
     kind: ClassVar[Kind] = Kind.UPDATE
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class HandlesUpdate(Update):
     """An update of the backups of persistent handles: see `journal.commit`."""
 
     kind: ClassVar[Kind] = Kind.HANDLES_UPDATE
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Gather:
     """Begin to merge the copies of all nodes. with_own: add all records of this node's file first."""
 
@@ -198,14 +198,14 @@ class Gather:
         return _SCAN.pack(self.pnn, self.with_own)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Merge(_Buffer):
     """Add a rec_buffer from node `pnn` to the merge that `Gather` began."""
 
     kind: ClassVar[Kind] = Kind.MERGE
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Spread:
     """Return the merged records, with `pnn` as dmaster, for the other nodes; store them here, too."""
 
@@ -218,7 +218,7 @@ class Spread:
         return _PULL.pack(self.pnn, self.limit, len(self.lmasters)) + _pack_map(self.lmasters)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class VacuumScan:
     """Read the keys and headers of empty records with `pnn` as dmaster."""
 
@@ -230,7 +230,7 @@ class VacuumScan:
         return _SCAN.pack(self.pnn, self.limit)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Digest:
     """Calculate the digest of the database as an open transaction has changed it, or of a rec_buffer."""
 
@@ -241,7 +241,7 @@ class Digest:
         return self.buffer
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Keep:
     """Write the database as it was before an open transaction, or a rec_buffer, to a kept copy."""
 
@@ -258,7 +258,7 @@ class Keep:
         return cls(os.fsdecode(stem), buffer)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Plain:
     """A job without parameters; STOP stops the job with the request's id."""
 
@@ -275,7 +275,7 @@ _BUFFERS: Final[dict[Kind, type[Push] | type[Update] | type[Merge]]] = {
 }
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Request:
     """A job for a worker."""
 
@@ -300,7 +300,7 @@ class Request:
         return head + path + body, buffer
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Answer:
     """A part of a job's answer, or its end."""
 

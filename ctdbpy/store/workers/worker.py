@@ -19,6 +19,7 @@ import socket
 import sys
 import time
 from collections import deque
+from dataclasses import dataclass
 from typing import NoReturn
 
 from ctdbpy.errors import ProtocolError, StoreError
@@ -29,7 +30,6 @@ from ctdbpy.store.workers.job_runner import Session, status_of
 from ctdbpy.store.workers.jobs import Answer, Database, Kind, Request, take_request, widen
 from ctdbpy.store.workers.lock_holder import Holder
 from ctdbpy.store.workers.waiter import from_daemon
-from ctdbpy.values import immutable
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
 # Bytes of requests that may wait here. More stays in the socket, so that the daemon
@@ -41,7 +41,7 @@ class Stopped(Exception):
     """The job was stopped by STOP."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Freezing:
     """A FREEZE that waits for its locks, and later jobs for the same database."""
 

@@ -17,13 +17,13 @@ from __future__ import annotations
 
 from bisect import insort
 from collections.abc import Container, Iterator
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.failover.allocation import owners
 from ctdbpy.core.failover.allocation.distances import Distances
 from ctdbpy.core.failover.allocation.tables import NOWHERE, Assignment
 from ctdbpy.core.failover.slices import Sliced
-from ctdbpy.values import immutable
 
 #: The cost of an address on a node that cannot serve it: more than any sum.
 _NEVER: Final = 1 << 62
@@ -144,7 +144,7 @@ def _place_unassigned(table: Assignment, distances: Distances) -> Iterator[int]:
         costs.add(pnn, distances.squares(index, costs.rows))
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Move:
     """An address moves from `source`, where it costs `saved`, to `target`, where it will cost `added`."""
 

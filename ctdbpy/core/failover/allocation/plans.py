@@ -4,14 +4,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 
 from ctdbpy.core.failover.allocation import counts, lcp2
 from ctdbpy.core.failover.allocation.tables import NOWHERE, Address, Algorithm, Assignment, Rules
 from ctdbpy.core.failover.slices import DECODED, Sliced, at_once
-from ctdbpy.values import immutable
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Placement:
     """The node that is to serve an address, or None, and the reason."""
 
@@ -25,7 +25,7 @@ class Placement:
         return self.pnn != self.address.pnn
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Plan(Mapping[str, int | None]):
     """Maps each IP address to a pnn, or to None if no node is to serve it.
 

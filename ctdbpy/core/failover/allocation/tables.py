@@ -12,8 +12,6 @@ from ipaddress import ip_address
 from itertools import groupby
 from typing import Final
 
-from ctdbpy.values import immutable
-
 #: In `Assignment.nodes`: the address is on no node.
 NOWHERE: Final = -1
 
@@ -31,7 +29,7 @@ class Algorithm(IntEnum):
         return cls(tunable) if 0 <= tunable <= 2 else cls.LCP2
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Address:
     """A public address: the node that has it, those configured for it, and those that could serve it now.
 

@@ -11,11 +11,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from enum import Enum
 from typing import Any, Final
-
-from ctdbpy.values import immutable
 
 #: Directions of the mailboxes.
 TO_FENCER: Final = 0
@@ -30,7 +28,7 @@ class Deed(Enum):
     STATUS = "status"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Device:
     """A built-in device, as `ctdbpy.daemon.helpers.fencer.devices` needs it.
 
@@ -43,7 +41,7 @@ class Device:
     secrets: tuple[tuple[str, str], ...] = ()
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Hello:
     """The devices, which orders name by their position."""
 
@@ -51,7 +49,7 @@ class Hello:
     realtime: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Order:
     """Use a device."""
 
@@ -61,14 +59,14 @@ class Order:
     limit_s: float
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Stop:
     """Give up an order. It is still answered."""
 
     number: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Answer:
     """The end of an order: `state` is "on" or "off", or `error` says why that is not known."""
 
@@ -77,7 +75,7 @@ class Answer:
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Note:
     """A line for the log. done: what it reports has worked."""
 
@@ -85,7 +83,7 @@ class Note:
     text: str
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DiskHello:
     """The shared disk of the disk heartbeat. An order's device is the number of a node.
 
@@ -97,7 +95,7 @@ class DiskHello:
     realtime: bool = False
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DiskTell:
     """The node's state. nodes: how many blocks to read. still: it has given up records and addresses."""
 
@@ -105,19 +103,19 @@ class DiskTell:
     still: bool
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DiskEnd:
     """The daemon shuts down in the orderly way."""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DiskWorked:
     """All blocks were read and this node's block is written; or `error` says why not."""
 
     error: str = ""
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class DiskSaw:
     """The sight of another node has changed, to a value of `core.inputs.DiskSight`."""
 

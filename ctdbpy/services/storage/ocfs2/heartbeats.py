@@ -17,12 +17,12 @@ import subprocess
 import time
 import zlib
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.values import immutable
 
 CONFIGFS: Final = Path("/sys/kernel/config")
 #: Nodes write once in this time.
@@ -47,7 +47,7 @@ _INLINE: Final = 0x0001
 _HEARTBEAT_FILE: Final = b"heartbeat"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Region:
     """Where the heartbeats of a file system are: blocks of `block_bytes`, the first is number `start`."""
 
@@ -58,7 +58,7 @@ class Region:
     blocks: int
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Beat:
     """A node's block. clock_s: the node's time when it wrote. generation: 0 after the node has left."""
 
@@ -76,7 +76,7 @@ class Life(Enum):
     LEFT = "left"
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class Pulse:
     """A node's state, and its last heartbeat."""
 
@@ -150,7 +150,7 @@ def region_on(device: str) -> Region:
     return Region(device, superblock[0x150:0x160].hex().upper(), start, sector, _NODES_MAX)
 
 
-@immutable
+@dataclass(frozen=True, slots=True)
 class _Files:
     """As much of the file system's format as leads to its heartbeat file."""
 
