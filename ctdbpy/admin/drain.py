@@ -41,7 +41,7 @@ from ctdbpy.wire.structures import (
 
 #: How long clients have to leave, by default.
 CLIENTS_LIMIT_S: Final = 60.0
-#: Time limit for moving the addresses, and for stopping the node. Both take less than a second unless the
+#: Timeout for moving the addresses, and for stopping the node. Both take less than a second unless the
 #: cluster is busy.
 STEP_LIMIT_S: Final = 30.0
 #: Interval for repeating a request. A daemon loses requests that it forwards before it has links to others.
@@ -49,7 +49,7 @@ _REPEAT_S: Final = 3.0
 #: A client that has moved ends its registration. Samba ends it 5 s after the notice in any case.
 _WITNESS_LIMIT_S: Final = 10.0
 _NAMES_MAX: Final = 5
-#: No node has this number of connections. A node that is asked with it answers at once.
+#: GET_CONNECTIONS blocks while the count equals its argument. This impossible count returns at once.
 _UNKNOWN: Final = 0xFFFFFFFF
 
 _serial = count(1)
@@ -115,7 +115,7 @@ class Drain:
         self._pnn = pnn
         self._on_progress = on_progress
 
-    # -- out ------------------------------------------------------------------------------------------
+    # -- drain ----------------------------------------------------------------------------------------
 
     def run(self, clients_limit_s: float, *, force: bool) -> None:
         """Drain the node: all steps in order."""
@@ -244,7 +244,7 @@ class Drain:
                     "it stays disabled, without addresses; use --force if they may be lost"
                 ) from error
 
-    # -- back -----------------------------------------------------------------------------------------
+    # -- resume ---------------------------------------------------------------------------------------
 
     def undo(self) -> None:
         """Unban, continue and enable the node, then let it serve addresses."""
@@ -261,7 +261,7 @@ class Drain:
         self._reallocate()
         self._say(Step.DONE, f"node {self._pnn} serves {len(self._addresses())} addresses")
 
-    # -- asking -----------------------------------------------------------------------------------------
+    # -- controls ---------------------------------------------------------------------------------------
 
     def _node(self) -> NodeEntry:
         for node in self._connection.ask(Control.GET_NODEMAP).nodes:
@@ -290,12 +290,12 @@ class Drain:
         return ips.ips
 
     def _addresses(self) -> set[str]:
-        """The addresses that the node itself says it serves."""
+        """The addresses that the node itself reports as served."""
         ips = self._ips(self._connection.control(Control.GET_PUBLIC_IPS, destnode=self._pnn))
         return {ip.address.host for ip in ips if ip.pnn == self._pnn}
 
     def _served(self) -> set[str]:
-        """The addresses that healthy nodes say they serve."""
+        """The addresses that healthy nodes report as served."""
         served: set[str] = set()
         for node in self._connection.ask(Control.GET_NODEMAP).nodes:
             if not node.flags:

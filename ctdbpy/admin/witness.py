@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The clients that have registered with Samba's witness service, by `net witness` (Samba 4.20 and later)."""
+"""Lists and moves the clients of the SMB Witness service, using `net witness` (Samba 4.20 and later)."""
 
 from __future__ import annotations
 

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Interfaces for other programs: metrics for Prometheus, and health probes for container platforms."""
+"""Network front ends: the gRPC API, the web UI, and the Prometheus exporter with its health probes."""

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Identifies a caller, and decides whether it may do what it asks for.
+"""Authenticates API callers and checks their roles.
 
-On the Unix socket the caller is root. Over the network it has a certificate or a token that `ctdbctl api
-grant` has made. Grants are looked up anew after FRESH_S, so a revoked one soon ends.
+On the Unix socket the caller is root. A remote caller presents a certificate or token from `ctdbctl api
+grant`. Grants are cached for `FRESH_S`, so a revocation takes effect quickly.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import ClientError
 
 FRESH_S: Final = 1.0
-#: For credentials that are not known, the grants are read again after this time: they may be new.
+#: Unknown credentials may be new, so they trigger a reload of the grants after this delay.
 _NEW_S: Final = 0.1
-#: Without a daemon, the grants that were known last count for this time.
+#: While the daemon is down, cached grants stay valid for this long.
 _STALE_S: Final = 60.0
 
 
@@ -40,7 +40,7 @@ class RoleTooLow(ClientError):
 
 @dataclass(frozen=True, slots=True)
 class Visitor:
-    """What a connection has shown: the serial of its certificate, or why that does not count."""
+    """A TLS client: its address, its certificate's serial number, and any verification error."""
 
     address: str
     serial: str = ""
@@ -65,7 +65,7 @@ class _Grants(Answer):
 
 
 class Callers:
-    """All connected callers. `visitors` has those over the network, by their name on the Unix socket."""
+    """Maps connections to callers. The TLS proxy registers remote clients in `peers`, by socket name."""
 
     def __init__(self, operations: Operations) -> None:
         self.visitors: dict[str, Visitor] = {}
@@ -77,8 +77,8 @@ class Callers:
     async def identify(
         self, peer: str, metadata: Callable[[], Iterable[tuple[str, object]] | None]
     ) -> Caller:
-        """The caller behind a connection. Raises NoEntry, or ClientError if the grants cannot be read."""
-        # Only a socket without a name is local. If gRPC spells peers in a new way, nobody gets in.
+        """Identify the caller. Raises Unauthenticated, or ClientError if the grants cannot be read."""
+        # Only an unnamed socket is local. If gRPC changes its peer format, this check fails closed.
         if peer == "unix:":
             return ROOT
         visitor = self.visitors.get(peer.removeprefix("unix-abstract:"))
@@ -94,7 +94,7 @@ class Callers:
         return await self.admit(visitor.serial, "certificate", visitor.address)
 
     async def admit(self, mark: str, kind: str, address: str) -> Caller:
-        """The holder of a grant. Raises NoEntry."""
+        """Look up the grant for a certificate serial or token hash. Raises Unauthenticated."""
         found = (await self._known(FRESH_S)).get(mark)
         if found is None:
             # It may have been granted just now. The wait also slows down a caller that guesses tokens.
@@ -107,7 +107,7 @@ class Callers:
         return Caller(found.name, Role[found.role.upper()], address)
 
     def stands(self, mark: str) -> bool:
-        """Whether a grant still counts, as far as is known. Looks it up anew in the background."""
+        """Whether the cached grant is still valid. Refreshes the cache in the background."""
         if time.monotonic() - self._read_s >= FRESH_S and not self._reading.locked():
             spawn("grants", self._look(), _nothing)
         found = self._grants.get(mark)
@@ -118,7 +118,7 @@ class Callers:
             await self._known(FRESH_S)
 
     async def _known(self, age_s: float) -> Mapping[str, Grant]:
-        """By mark, the grants as they were at most `age_s` ago."""
+        """Return the grants by serial or token hash, reloading them if older than `max_age_s`."""
         async with self._reading:
             now_s = time.monotonic()
             if now_s - self._read_s >= age_s:
@@ -136,7 +136,7 @@ class Callers:
 
 
 def _nothing(_task: asyncio.Task[None]) -> None:
-    """The next look comes soon."""
+    """The next request retries the refresh."""
 
 
 def _read_grants(cluster: Cluster) -> _Grants:
@@ -144,7 +144,7 @@ def _read_grants(cluster: Cluster) -> _Grants:
 
 
 def need(caller: Caller, role: Role, what: str) -> None:
-    """Raise RoleTooLow unless the caller has this role, or a higher one."""
+    """Raise PermissionDenied unless the caller has this role, or a higher one."""
     if caller.role < role:
         raise RoleTooLow(
             f"cannot do {what}: it needs the role '{role.name.lower()}', and yours is "

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Where a program is in the stream of events: by node, the number of the last event that it has got.
+"""A client's cursor in the event stream: the last event number that it has received from each node.
 
 As text, `0-1766390400000017.1-1766390400000003`: node 0 up to …17, node 1 up to …03.
 """
@@ -23,7 +23,7 @@ def position_text(position: Position) -> str:
 
 
 def parse_position(text: str) -> Position:
-    """The position that a text means; "" is before all events. Raises ClientError."""
+    """Parse a position; "" is before all events. Raises ClientError."""
     parts = [_PART.fullmatch(part) for part in text.split(".")] if text else []
     if None in parts:
         raise ClientError(f"cannot go on after '{text[:100]}': it is not the position of an event")

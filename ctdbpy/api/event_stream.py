@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What happened in the cluster, as one stream that a program can leave on one node and resume on another.
+"""The cluster's events as one stream, which a client can start on one node and resume on another.
 
-Each daemon numbers the events that it notes itself. This class asks all daemons for them and keeps them in
-the order in which they arrive. The histories on other nodes do the same. When a node goes or comes, they tell
-each other what they have of it, so the last events of a node that has lost its power are on all of them.
+Each daemon numbers its own events. Every API server polls all daemons and logs the events in arrival order.
+When a node leaves or joins, the API servers exchange its events. So all of them have the last events of a
+node that lost power.
 
 Source: docs/decisions/014-events-by-node-and-number.md.
 """
@@ -31,17 +31,17 @@ from ctdbpy.wire.structures import EventsWanted, NodeEvent, NodeEvents, NodeMap,
 
 log = logging.getLogger("ctdbpy.api")
 
-#: A history keeps this many events of all nodes together, some 5 MB.
+#: The log keeps this many events of all nodes together, some 5 MB.
 EVENTS_MAX: Final = 10_000
 #: How long a daemon may wait for a new event, and how much longer its answer may take.
 _WAIT_MS: Final = 5_000
 _ANSWER_S: Final = 5.0
 #: Interval for trying again after an error, and for looking for new nodes.
 _RETRY_S: Final = 0.5
-#: How often others are asked about a node that has gone or come: at first they may not know it all.
+#: How many times to sync with peers after a node leaves or joins. They may lack events at first.
 _ASKS: Final = 3
 _LOOK_S: Final = 5.0
-#: The other histories have answered if nothing has arrived for this time.
+#: A sync is complete when no peer has sent anything for this long.
 _QUIET_S: Final = 0.2
 _ANSWERS_S: Final = 2.0
 _MESSAGE_EVENTS_MAX: Final = 200
@@ -59,15 +59,15 @@ class History:
         self._events: list[NodeEvent] = []
         #: How many events were dropped from the front of the list.
         self._dropped = 0
-        #: By node: the highest number that has arrived, and the highest one that is no longer here.
+        #: By node: the highest number that has arrived, and the highest one that was discarded.
         self._seen: dict[int, int] = {}
         self._lost: dict[int, int] = {}
         self._names: Mapping[int, str] = {}
         self._news = asyncio.Event()
         self._is_complete = asyncio.Event()
-        #: Events that other histories have told since they were asked.
+        #: Events received from peers during the current sync.
         self._told: list[NodeEvent] = []
-        #: The nodes of the histories that have answered since then.
+        #: The peers that have replied during the current sync.
         self._answered: set[int] = set()
         self._asking = asyncio.Lock()
 
@@ -79,7 +79,7 @@ class History:
         return position_text(self._seen)
 
     async def begin(self, after: str = "", *, only_new: bool = False) -> str:
-        """The position at which a new stream begins. Raises ClientError if `after` is no position.
+        """The position at which a new stream begins. Raises ClientError if `after` is invalid.
 
         only_new: Without `after`, begin with the next event, not with the oldest one.
         """
@@ -90,16 +90,16 @@ class History:
         return self.position if only_new else position_text(self._floor())
 
     def _floor(self) -> dict[int, int]:
-        """The position before the oldest event that is kept. It names all nodes, so later gaps show."""
+        """The position before the oldest event that is kept. It names all nodes, to detect later gaps."""
         return {node: self._lost.get(node, 0) for node in self._seen}
 
     async def events(self, after: str | None = None) -> AsyncIterator[Event]:
         """Events of all nodes, then new ones as they happen. Each arrives once, and none is missing.
 
-        after: The `position` of the last event that the caller has got, from any node. Without it, the stream
+        after: The `position` of the last received event, from any node. Without it, the stream
         begins with the oldest event that is kept.
 
-        Raises EventsLost if events after that position are no longer kept, ClientError if it is no position.
+        Raises EventsLost if events after that position are no longer kept, ClientError if it is invalid.
         """
         seen = dict(parse_position(after or ""))
         await self._is_complete.wait()
@@ -134,7 +134,7 @@ class History:
     # -- collecting -----------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Collect events until cancelled. If the daemon of this node ends, wait for the next one."""
+        """Collect events until cancelled. If the daemon of this node exits, reconnect."""
         problem = ""
         while True:
             try:
@@ -148,7 +148,7 @@ class History:
             await asyncio.sleep(_RETRY_S)
 
     async def _collect(self, daemon: Connection) -> None:
-        """Collect until the cluster has other nodes, or the daemon is gone."""
+        """Collect until the node list changes, or the daemon is gone."""
         nodes = await self._nodes(daemon)
         async with (
             daemon.messages(SRVID_EVENTS_ASKED) as questions,
@@ -174,13 +174,13 @@ class History:
             await asyncio.sleep(_LOOK_S)
 
     async def _read_all(self, daemon: Connection, nodes: Iterable[int]) -> None:
-        # First the older events, which only other histories may still have.
+        # First the older events, which only peers may still have.
         await self._ask_others(daemon)
         self._is_complete.set()
         await until_one_ends(*(self._read(daemon, pnn) for pnn in nodes))
 
     async def _read(self, daemon: Connection, pnn: int) -> None:
-        """Take each new event of one node."""
+        """Long-poll one node for new events."""
         is_there, asks = True, 0
         while True:
             wanted = EventsWanted(self._seen.get(pnn, 0), _WAIT_MS)
@@ -197,7 +197,7 @@ class History:
             if is_there is not was_there:
                 asks = _ASKS
             if asks:
-                # The node has gone or come. Other histories may have heard more of it, or hear it now.
+                # The node has left or joined. Peers may have more of its events.
                 asks -= 1
                 await self._ask_others(daemon)
             if reply is None or reply.status != 0:
@@ -228,20 +228,20 @@ class History:
         self._news.set()
         self._news = asyncio.Event()
 
-    # -- between the histories ------------------------------------------------------------------------
+    # -- sync with the peers -- ------------------------------------------------------------------------
 
     async def _ask_for_last_run(self, daemon: Connection, pnn: int) -> None:
-        """Get the last events of a daemon that has started again, before those of its new run.
+        """Fetch the events from before a daemon's restart, ahead of its new ones.
 
-        Perhaps only the history of that node has them, and it has not found the new daemon yet. A node
-        without an API never answers.
+        Perhaps only that node's API server has them, and it has not reconnected to its daemon yet. A node
+        without an API server never replies.
         """
         until_s = asyncio.get_running_loop().time() + _ANSWERS_S
         while pnn not in await self._ask_others(daemon) and asyncio.get_running_loop().time() < until_s:
             pass
 
     async def _ask_others(self, daemon: Connection) -> set[int]:
-        """Get the events that other nodes' histories have and this one has not. Returns who has answered."""
+        """Fetch missing events from the other nodes' API servers. Returns the nodes that replied."""
         async with self._asking:
             self._told, self._answered = [], set()
             until_s = asyncio.get_running_loop().time() + _ANSWERS_S
@@ -265,7 +265,7 @@ class History:
                 self._take(sorted(entries, key=lambda each: each.number))
 
     async def _answer(self, daemon: Connection, questions: AsyncIterator[ReqMessage]) -> None:
-        """Tell other histories what they have not got, even if that is nothing."""
+        """Send each requesting peer the events that it lacks, or an empty reply."""
         async for message in questions:
             if message.srcnode == daemon.pnn:
                 continue

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbpy-exporter`: this node's metrics and probes over HTTP, on the loopback unless told otherwise.
+"""`ctdbpy-exporter`: this node's metrics and probes over HTTP, on the loopback by default.
 
     /           a page for people, like `ctdbctl status` and `events`; only while it listens on the loopback
     /metrics    for Prometheus
@@ -39,8 +39,8 @@ PORT: Final = 9385
 _TIMEOUT_S: Final = 5.0
 #: A connection that sends nothing for this long is closed.
 _REQUEST_LIMIT_S: Final = 10.0
-#: Limit of connections that have not sent a request. One more, and the oldest of them is closed: the service
-#: may have 64 threads, and Prometheus needs one.
+#: Above this many connections without a request, the oldest is closed. The service is limited to 64 threads,
+#: and Prometheus needs one.
 SILENT_MAX: Final = 32
 
 
@@ -138,7 +138,7 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Serve until the process is told to end."""
+    """Serve until the process is terminated."""
     given = _parser().parse_args(argv)
     paths = Paths.from_environment(os.environ)
     try:

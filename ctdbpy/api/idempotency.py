@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Carries out each order once, however often its sender repeats the request.
+"""Makes mutating requests idempotent: a request that is retried with the same id runs only once.
 
-What has begun and how it ended is also noted in a file below /run. So an order that is repeated after a
-restart of `ctdbpy-api` does not act twice. A restart of the node removes the file.
+The start and result of each request are journaled in a file below /run, so this also holds across a restart
+of `ctdbpy-api`. A reboot removes the file.
 """
 
 from __future__ import annotations
@@ -24,15 +24,14 @@ from ctdbpy.host.files.atomic import replace_file
 
 log = logging.getLogger("ctdbpy.api")
 
-#: This many orders are remembered after their end. Their senders have given up long before the oldest is
-#: forgotten.
+#: This many finished requests are remembered. Clients stop retrying long before the oldest is evicted.
 ORDERS_MAX: Final = 10_000
-#: The notes are written anew if there are this many.
+#: The journal is compacted when it has this many lines.
 _LINES_MAX: Final = 4 * ORDERS_MAX
 
 
 class IdUsed(ClientError):
-    """Another request had this id."""
+    """A different request has already used this id."""
 
 
 class NotBegun(ClientError):
@@ -40,12 +39,12 @@ class NotBegun(ClientError):
 
 
 class Unsure(ClientError):
-    """Whether the order has worked is not known."""
+    """The request may or may not have taken effect."""
 
 
 @dataclass(slots=True)
 class _Order:
-    """content: A hash of the request. running: Gets the answer; None after the end."""
+    """The state of one request. `running` resolves to its answer, and is None once it has finished."""
 
     content: str
     running: asyncio.Future[bytes] | None = None
@@ -57,12 +56,12 @@ _Key = tuple[str, str]
 
 
 class Once:
-    """Orders by sender and request id. notes: The file that outlives this process."""
+    """Deduplicates requests by sender and id. `journal` is a file that survives a restart."""
 
     def __init__(self, notes: Path | None = None) -> None:
         #: The oldest first.
         self._orders: dict[_Key, _Order] = {}
-        #: All that are carried out, also those without an id.
+        #: All running requests, including those without an id.
         self._running: set[asyncio.Future[bytes]] = set()
         self._notes = None if notes is None else _Notes(notes)
         if self._notes is not None:
@@ -75,10 +74,10 @@ class Once:
     async def act(
         self, sender: str, request_id: str, content: bytes, deed: Callable[[], Awaitable[bytes]]
     ) -> bytes:
-        """Carry out an order. A repeated order gets the answer, or the error, of the first one.
+        """Run `action`. A retry gets the answer or error of the first attempt.
 
-        If the caller is cancelled, the order goes on. An order without an id is carried out each time.
-        content: The whole request. Raises IdUsed if the id came with another one.
+        The action continues if the caller is cancelled. A request without an id runs every time. `content` is
+        the serialized request. Raises RequestIdReused if the id was used with different content.
         """
         key = (sender, request_id)
         mark = hashlib.sha256(content).hexdigest()
@@ -98,7 +97,7 @@ class Once:
         return order.answer
 
     async def finish(self, limit_s: float) -> None:
-        """Wait until all running orders have ended, or time is up."""
+        """Wait until all running requests have finished, or the timeout expires."""
         if self._running:
             log.info("waiting for the end of %d changes", len(self._running))
             await asyncio.wait(self._running, timeout=limit_s)
@@ -109,7 +108,7 @@ class Once:
         running = order.running
         assert running is not None
         self._running.add(running)
-        # If its sender has gone, nobody else looks at an error.
+        # Retrieve the exception, or asyncio warns about it if the client has disconnected.
         running.add_done_callback(lambda done: done.cancelled() or done.exception())
         spawn(f"order {key[1][:80]}", self._carry_out(key, order, running, deed), _nothing)
 
@@ -131,7 +130,7 @@ class Once:
             self._forget_old()
 
     def _forget_old(self) -> None:
-        """Forget the oldest orders that have ended. A running order must not begin a second time."""
+        """Evict the oldest finished requests. Running ones stay, so that they cannot start twice."""
         ended = len(self._orders) - ORDERS_MAX
         if ended > 0:
             for key in [key for key, order in self._orders.items() if order.running is None][:ended]:
@@ -149,7 +148,7 @@ class Once:
 
 
 class _Notes:
-    """A line of JSON for each begin and each end of an order."""
+    """An append-only file with a JSON line for the start and for the result of each request."""
 
     def __init__(self, path: Path) -> None:
         self.lines = 0
@@ -157,7 +156,7 @@ class _Notes:
         self._is_writable = True
 
     def read(self) -> Iterator[tuple[_Key, _Order | None]]:
-        """What an earlier process has noted, the oldest first. None: the order has not begun after all."""
+        """Replay the journal, oldest first. None marks a request that was rejected before it started."""
         with suppress(FileNotFoundError), self._path.open(encoding="utf-8", errors="replace") as file:
             for line in file:
                 # The last line may be incomplete.
@@ -166,12 +165,12 @@ class _Notes:
                     yield (sender, request_id), _noted(content, state, text)
 
     def add(self, key: _Key, order: _Order) -> None:
-        """Note a begin or an end."""
+        """Append the current state of a request."""
         self._write(lambda: self._append(_line(key, order)))
         self.lines += 1
 
     def replace(self, orders: dict[_Key, _Order]) -> None:
-        """Write only what is still of use."""
+        """Rewrite the journal with only these requests."""
         lines = [_line(key, order) for key, order in orders.items()]
         self.lines = len(lines)
         self._write(lambda: replace_file(self._path, "".join(lines).encode(), 0o600))
@@ -188,7 +187,9 @@ class _Notes:
             write()
         except OSError as error:
             if self._is_writable:
-                log.warning("orders are not noted: cannot write '%s': %s", self._path, error.strerror)
+                log.warning(
+                    "request ids are not journaled: cannot write '%s': %s", self._path, error.strerror
+                )
             self._is_writable = False
         else:
             self._is_writable = True
@@ -217,4 +218,4 @@ def _noted(content: str, state: str, text: str) -> _Order | None:
 
 
 def _nothing(_task: asyncio.Task[None]) -> None:
-    """The answer has the result."""
+    """The request's future carries the result."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Prometheus metrics about this node's daemon and what it knows. Each scrape asks the daemon anew.
+"""Prometheus metrics about this node's daemon and what it knows. Each scrape queries the daemon.
 
 No other node is asked, so a dead peer delays nothing. Names end in their unit. Counters begin at 0 when the
 daemon starts.
@@ -47,7 +47,7 @@ FLAG_NAMES: Final = {
 
 
 class DaemonCollector(Collector):
-    """Asks the daemon at `socket`, and the results of event scripts at `events`."""
+    """Collects metrics from the daemon's `socket`, and script results from the socket `events`."""
 
     def __init__(self, socket: str, events: str, *, timeout_s: float) -> None:
         self._socket = socket
@@ -102,7 +102,7 @@ def is_ready(socket: str, timeout_s: float) -> bool:
     return mode == RecoveryMode.NORMAL and own is not None and not own.flags
 
 
-# -- what is asked ----------------------------------------------------------------------------------
+# -- collectors --- ----------------------------------------------------------------------------------
 
 
 def _verdict(connection: Connection) -> Iterator[Metric]:
@@ -315,7 +315,7 @@ def _scripts(path: str, timeout_s: float) -> Iterator[Metric]:
     yield result
 
 
-# -- shapes -----------------------------------------------------------------------------------------
+# -- metric builders --------------------------------------------------------------------------------
 
 
 def _counter(name: str, about: str, value: float) -> CounterMetricFamily:

@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the API can do, for asyncio code in this process. It knows no transport: gRPC and the web page use it.
+"""Runs commands for asyncio code, in threads and with a short-lived cache. Used by gRPC and the web UI.
 
-    async with Operations(socket) as operations:
-        status = await operations.run(cluster.status, settle_s=0)
+    async with CommandRunner(socket) as runner:
+        status = await runner.run(cluster.status, settle_s=0)
         print(status.verdict.text, [node.state for node in status.nodes])
-        await operations.run(nodes.disable, node=2)
-        async for event in operations.events(after=position):
+        await runner.run(nodes.disable, node=2)
+        async for event in runner.history.events(after=position):
             print(event.at, event.name, event.text)
 
-The commands are the functions of `ctdbpy.admin.commands`, without their first argument. They say what they
-answer and what they raise.
+The commands are the functions of `ctdbpy.admin.commands`, without their first argument. See there for
+their answers and errors.
 """
 
 from __future__ import annotations
@@ -37,31 +37,31 @@ from ctdbpy.errors import ClientError
 P = ParamSpec("P")
 R = TypeVar("R", bound=Answer)
 
-#: Callers that ask the same question within this time share one answer. So the daemon has as
-#: much work with a thousand callers as with one.
+#: Identical queries within this time share one answer, so the daemon's load does not grow with the number of
+#: callers.
 FRESH_S: Final = 0.1
-#: A good status stays for another FRESH_S if so many callers wanted it, and no event has arrived.
+#: A healthy status stays cached for another period if it had this many hits and no event has arrived.
 POPULAR_CALLS: Final = 5
 POPULAR_S: Final = 1.0
-#: This many questions are asked at the same time, and this many more may wait.
+#: The limits of running queries and of queued queries.
 _QUESTIONS_MAX: Final = 8
 _WAITING_MAX: Final = 500
-#: This many changes can be under way. One more is refused: if it waited, it would act long after its sender
-#: has given up.
+#: The limit of concurrent changes. Further ones are refused, not queued: a queued change could take effect
+#: long after its client has timed out.
 CHANGES_MAX: Final = 32
 
 
 class Busy(NotBegun):
-    """Too many questions or changes are under way."""
+    """Too many queries or changes are in progress."""
 
 
 class NotConnected(NotBegun, NoDaemon):
-    """There is no daemon to carry out an order."""
+    """The local daemon cannot be reached."""
 
 
 @dataclass(slots=True)
 class _Shared:
-    """A shared answer. position: Of the events when it was asked for. calls: In the last FRESH_S."""
+    """A cached query. `position` is the event position at its start; `hits` counts the current period."""
 
     answer: asyncio.Future[Any]
     asked_s: float
@@ -71,7 +71,7 @@ class _Shared:
 
 
 class Operations:
-    """Questions and orders to the cluster, through the daemon of this node.
+    """Runs queries and changes through the daemon of this node.
 
     timeout_s: How long to wait for an answer of a daemon. limit_s: For a change of the cluster, such as the
     end of a recovery.
@@ -111,9 +111,9 @@ class Operations:
     async def run(
         self, command: Callable[Concatenate[Cluster, P], R], *args: P.args, **kwargs: P.kwargs
     ) -> R:
-        """Ask or do something, and return the answer with the names of the nodes. Raises CtdbpyError.
+        """Run a command, and return its answer with node names filled in. Raises CtdbpyError.
 
-        If the caller is cancelled, a change that has begun goes on.
+        If the caller is cancelled, a change that has started continues.
         """
         if ROLES.get(command, Role.VIEW) is not Role.VIEW:
             return await self._change(lambda: self._call(command, silent, *args, **kwargs))
@@ -132,7 +132,7 @@ class Operations:
         return cast(R, await asyncio.shield(shared.answer))
 
     def shares(self, question: object, answer: Answer) -> bool:
-        """True if `run` would still give this answer to this question. That then counts as a call."""
+        """True if `answer` is still the cached answer for this key. That counts as a cache hit."""
         shared = self._answers.get(question)
         if shared is None or shared.kept is not answer:
             return False
@@ -146,7 +146,7 @@ class Operations:
         on_progress: Progress = silent,
         **facts: object,
     ) -> R:
-        """As `run`, but the answer is for this caller alone, and never older than the call.
+        """Like `run`, but bypasses the cache.
 
         on_progress: Called in the event loop with what the command waits for.
         """
@@ -158,12 +158,12 @@ class Operations:
         if ROLES.get(command, Role.VIEW) is not Role.VIEW:
             return await self._change(lambda: self._call(command, progress, **facts))
         answer = loop.run_in_executor(self._questions, lambda: self._call(command, progress, **facts))
-        # If the caller is cancelled, nobody else looks at an error.
+        # Retrieve the exception, or asyncio warns about it if the caller was cancelled.
         answer.add_done_callback(lambda done: done.cancelled() or done.exception())
         return await asyncio.shield(answer)
 
     async def _change(self, work: Callable[[], R]) -> R:
-        """Carry out a change in a thread. Raises Busy if too many are under way."""
+        """Run a change in a thread. Raises Overloaded if too many are in progress."""
         if self._changing >= CHANGES_MAX:
             raise Busy(f"cannot begin: {CHANGES_MAX} changes are under way; try again when one has ended")
         self._changing += 1
@@ -173,14 +173,14 @@ class Operations:
 
     def _changed(self, done: asyncio.Future[Any]) -> None:
         self._changing -= 1
-        # Answers from before the end of this change may be wrong now, so later callers get new ones.
+        # The change may have made cached answers stale.
         self._answers.clear()
-        # If the caller is cancelled, nobody else looks at an error.
+        # Retrieve the exception, or asyncio warns about it if the caller was cancelled.
         if not done.cancelled():
             done.exception()
 
     def _keep(self, key: object, shared: _Shared) -> None:
-        """Keep an answer for FRESH_S. Only the callers that waited for it get an error."""
+        """Cache an answer for one period. Errors are not cached."""
         if shared.answer.cancelled() or shared.answer.exception() is not None:
             self._forget(key, shared)
         else:
@@ -227,12 +227,12 @@ class Operations:
 
 
 def question_of(command: object, args: tuple[object, ...], facts: Mapping[str, object]) -> object:
-    """A value that is equal for all callers who may share an answer."""
+    """The cache key of a query."""
     return command, args, tuple(sorted(facts.items()))
 
 
 def fail_loudly(task: asyncio.Task[None]) -> None:
-    """For tasks that only end when they are cancelled. Anything else is a defect: end the process."""
+    """Done callback for tasks that run until cancelled. An exception is a bug, and stops the process."""
     if not task.cancelled() and (error := task.exception()) is not None:
         loop = task.get_loop()
         loop.call_exception_handler({"message": f"task '{task.get_name()}' has failed", "exception": error})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Adds to the API's statuses what `ctdbctl qualify` has found last."""
+"""Adds the last result of `ctdbctl qualify` to the status that the API returns."""
 
 from __future__ import annotations
 
@@ -12,17 +12,14 @@ from typing import Final
 from ctdbpy.admin.commands.cluster import ClusterStatus
 from ctdbpy.admin.qualify.drift import LastPass, last_pass, with_pass
 
-#: How old the answer may be.
+#: The maximum age of the cached result.
 _FRESH_S: Final = 2.0
-#: The first status waits this long for it.
+#: The first status waits this long for the result.
 _FIRST_S: Final = 1.0
 
 
 class LastRun:
-    """The last run, from files of this node.
-
-    A thread of its own reads them, so a disk that hangs delays no status.
-    """
+    """Caches the last report. A background thread reads it, so a hung disk cannot delay a status."""
 
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, "qualification")
@@ -32,7 +29,7 @@ class LastRun:
         self._known: LastPass | None = None
 
     def add_to(self, status: ClusterStatus) -> ClusterStatus:
-        """The status with the last run. Threads may call it."""
+        """Return the status with its qualification filled in. Thread-safe."""
         nodes = {node.node: node.profile or {} for node in status.nodes}
         with self._lock:
             is_first = self._looking is None
@@ -57,6 +54,6 @@ class LastRun:
 
     def _take(self) -> None:
         if self._looking is not None and self._looking.done() and not self._looking.cancelled():
-            # A file that cannot be read, or changes meanwhile, is read again at the next look.
+            # A file that cannot be read, or changes meanwhile, is read again at the next refresh.
             with suppress(OSError):
                 self._known = self._looking.result()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbpy-api`: the gRPC API and the web page of this node's cluster, an ordinary client of the daemon.
+"""`ctdbpy-api`: the gRPC API and the web UI of this node's cluster, an ordinary client of the daemon.
 
 Both listen on Unix sockets for root. On the network they listen only if `--listen` names an address, and then
 with TLS 1.3 for callers with credentials. docs/api.md explains how to use the API.
@@ -45,20 +45,20 @@ log = logging.getLogger("ctdbpy.api")
 
 #: The Unix socket, beside the daemon's.
 SOCKET: Final = "api.socket"
-#: Notes which orders have been carried out.
+#: The journal of request ids.
 ORDERS: Final = "api-orders"
 AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"
-#: How long calls may go on when the server ends.
+#: Grace period for running calls at shutdown.
 _GRACE_S: Final = 2.0
-#: How long changes may, such as draining a node. After 90 s systemd ends the process.
+#: Grace period for running changes, such as a drain. systemd kills the process after 90 s.
 _CHANGES_S: Final = 75.0
 _RETRY_S: Final = 1.0
 
 _OPTIONS: Final = (
-    # Clients may ask at this interval whether the server is still there.
+    # The shortest allowed interval of keepalive pings.
     ("grpc.http2.min_ping_interval_without_data_ms", 1_000),
     ("grpc.keepalive_permit_without_calls", 1),
-    # A client that has lost its power does not end its streams.
+    # Detect clients that lost power: they never close their streams.
     ("grpc.keepalive_time_ms", 20_000),
     ("grpc.keepalive_timeout_ms", 10_000),
     ("grpc.max_concurrent_streams", 200),
@@ -84,7 +84,7 @@ class Server:
         self._server.add_generic_rpc_handlers(
             (*self._methods.handlers(), *standard_handlers(self._has_daemon))
         )
-        # The socket is root's from the moment at which it exists.
+        # Create the socket with mode 0600, so that it is never open to other users.
         before = os.umask(0o177)
         try:
             with suppress(FileNotFoundError):
@@ -110,7 +110,7 @@ class Server:
     async def listen(self, host: str, port: int, page: Path) -> None:
         """Serve callers with credentials on the network, too. Waits for the cluster. Raises HostError.
 
-        page: The Unix socket of the web page, for browsers.
+        page: The Unix socket of the web UI, for browsers.
         """
         signer = await self._authority()
         backends = {b"h2": str(self._path), b"http/1.1": str(page)}
@@ -140,7 +140,7 @@ class Server:
 
 @dataclass(frozen=True, slots=True)
 class _Signer(Answer):
-    """The cluster's authority, for `Operations.run`."""
+    """Wraps the CA as an answer, for `CommandRunner.run`."""
 
     authority: Authority
 
@@ -164,15 +164,15 @@ def address_and_port(text: str) -> tuple[str, int]:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Serve until the process is told to end."""
+    """Serve until SIGINT or SIGTERM."""
     given = _parser().parse_args(argv)
     paths = Paths.from_environment(os.environ)
     # This process starts others only to run programs, so gRPC need not prepare for a fork.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
-    # libtdb forks once, to try its mutexes. Debian's gRPC 1.51 can hang in a fork once it has threads.
+    # libtdb forks once, to test its mutexes. Debian's gRPC 1.51 can hang in a fork once it has threads.
     robust_mutexes_supported()
     _begin_logs(Path(given.audit_log) if given.audit_log else None)
-    with suppress(OSError):  # Listening reports it.
+    with suppress(OSError):  # Binding the socket reports the error.
         paths.run.mkdir(mode=0o755, parents=True, exist_ok=True)
     try:
         asyncio.run(_serve(given, str(given.socket or paths.socket), paths.run))
@@ -187,7 +187,7 @@ async def _serve(given: argparse.Namespace, daemon_socket: str, run: Path) -> No
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, end.set)
     async with AsyncExitStack() as stack:
-        # This comes first: it fails if another API runs here, whose gRPC socket would else be replaced.
+        # This comes first: it fails if another API runs here, whose gRPC socket would otherwise be replaced.
         listener = ListeningSocket.listen(run / PAGE_SOCKET)
         stack.callback(listener.close)
         operations = await stack.enter_async_context(Operations(daemon_socket))
@@ -208,7 +208,7 @@ async def _ended(end: asyncio.Event) -> None:
 
 
 def _browsers(run: Path, callers: Callers) -> Check:
-    """Lets in browsers with a link of `ctdbctl page`, or with a token of `ctdbctl api grant`."""
+    """Accept login links from `ctdbctl page`, and tokens from `ctdbctl api grant`."""
     by_link = link_check(run)
 
     async def check(token: str) -> tuple[Grant, Callable[[], bool]] | None:
@@ -240,7 +240,7 @@ def _begin_logs(audit_log: Path | None) -> None:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="ctdbpy-api", description="The gRPC API and the web page of this cluster, on this node."
+        prog="ctdbpy-api", description="The gRPC API and the web UI of this cluster, on this node."
     )
     parser.add_argument(
         "--listen",
@@ -253,7 +253,7 @@ def _parser() -> argparse.ArgumentParser:
         "--audit-log",
         default=AUDIT_LOG,
         metavar="FILE",
-        help="where changes are written (default: %(default)s)",
+        help="the audit log of changes (default: %(default)s)",
     )
     parser.add_argument(
         "--socket", help="the daemon's socket (default: CTDB_SOCKET, or /run/ctdb/ctdbd.socket)"

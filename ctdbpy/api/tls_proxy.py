@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The encrypted door of the API: TLS 1.3 on the network, and behind it the server's Unix socket.
+"""Terminates TLS 1.3, and forwards connections to the Unix sockets of the gRPC server and the web UI.
 
-gRPC's own server for Python cannot ask for a certificate and go on without one, and it drops a connection
-with a wrong certificate without a word. Here every connection gets through to the server with a note of
-what it has shown (`callers.Visitor`), and the server answers each request with a clear error, or carries it
-out.
+gRPC's Python server cannot make client certificates optional, and silently drops a connection with an invalid
+one. This proxy forwards every connection and records its `PeerIdentity`. The server then authorizes each
+request, and can return a clear error.
 
 Source: docs/decisions/015-a-door-before-grpc.md.
 """
@@ -31,15 +30,15 @@ from ctdbpy.errors import HostError
 
 log = logging.getLogger("ctdbpy.api")
 
-#: The server makes itself a new certificate long before the old one ends.
+#: The server renews its own certificate long before it expires.
 CERTIFICATE_DAYS: Final = 30
 RENEW_S: Final = 86_400.0
-#: Connections over the network at the same time, and how long each may take to introduce itself.
+#: The limit of concurrent connections, and the timeout of the TLS handshake.
 CONNECTIONS_MAX: Final = 256
 HELLO_S: Final = 10.0
 _BYTES: Final = 1 << 16
 
-#: What OpenSSL's numbers for a certificate that does not count mean to its owner.
+#: Messages for OpenSSL's certificate verification errors.
 _FAULTS: Final = {
     ssl_code: text
     for text, codes in {
@@ -52,11 +51,12 @@ _FAULTS: Final = {
 
 
 class Door:
-    """Listens on the network.
+    """A TLS listener.
 
-    backends: By the protocol that a client asks for (`h2` for gRPC, `http/1.1` for the page), the Unix socket
-    behind it. visitors: Gets a note for each connection, by the name that the socket's server sees.
-    names: Those of this host, for its certificates.
+    Args:
+        backends: The Unix socket for each ALPN protocol: `h2` for gRPC, `http/1.1` for the web UI.
+        peers: Receives the identity of each client, under the socket name that the backend sees.
+        names: This host's names, for its certificates.
     """
 
     def __init__(
@@ -70,10 +70,10 @@ class Door:
         self._backends = backends
         self._visitors = visitors
         self._names = names
-        #: By the address that clients connect to. Browsers want it in the certificate, and public ones move.
+        #: By local address. Browsers require it in the certificate, and public addresses move.
         self._contexts: dict[str, SSL.Context] = {}
         self._server: asyncio.Server | None = None
-        #: Connections, the one that has been silent for the longest time first.
+        #: Open connections, the longest idle first.
         self._open: OrderedDict[asyncio.StreamWriter, None] = OrderedDict()
 
     async def listen(self, host: str, port: int) -> None:
@@ -111,16 +111,16 @@ class Door:
         assert store is not None
         signer = x509.load_pem_x509_certificate(self._authority.certificate.encode())
         store.add_cert(crypto.X509.from_cryptography(signer))
-        # Every certificate is let in here. `fault` has what is wrong with it.
+        # Accept every certificate here; the callback records any verification error.
         context.set_verify(SSL.VERIFY_PEER, _note_fault)
-        # A resumed session would not show its certificate again.
+        # A resumed session would not present its certificate again.
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         context.set_options(SSL.OP_NO_TICKET)
         context.set_alpn_select_callback(self._choose)
         return context
 
     def _choose(self, _connection: SSL.Connection, offered: list[bytes]) -> Any:
-        # Browsers also offer gRPC's protocol, and gRPC offers nothing else.
+        # Prefer HTTP/1.1: browsers offer both protocols, while gRPC clients offer only h2.
         fitting = (each for each in (b"http/1.1", b"h2") if each in offered and each in self._backends)
         return next(fitting, SSL.NO_OVERLAPPING_PROTOCOLS)
 
@@ -129,8 +129,7 @@ class Door:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         address = str((writer.get_extra_info("peername") or ("?",))[0])
         if len(self._open) >= CONNECTIONS_MAX:
-            # Programs that forget to close connections must not keep others out. Clients that still need
-            # theirs connect again.
+            # Leaked connections must not lock others out. An evicted client can reconnect.
             silent, _ = self._open.popitem(last=False)
             silent.transport.abort()
         self._open[writer] = None
@@ -160,7 +159,7 @@ class Door:
             return
         behind = socket.socket(socket.AF_UNIX)
         behind.setblocking(False)
-        # The kernel chooses a name that nothing else has. The server sees it as its peer's.
+        # Autobind to a unique abstract name, which the backend sees as the peer address.
         behind.bind("")
         name = behind.getsockname()[1:].decode()
         self._visitors[name] = tls.visitor(address)
@@ -181,7 +180,7 @@ class Door:
 
 
 def host_names() -> list[str]:
-    """The names by which a browser may ask for this host. It may wait for DNS."""
+    """The names by which a browser may ask for this host. May block on DNS."""
     name = socket.gethostname()
     return [
         each for each in dict.fromkeys((name, name.partition(".")[0], socket.getfqdn())) if each.isascii()
@@ -218,18 +217,18 @@ class _Tls:
 
     @property
     def protocol(self) -> bytes:
-        """The protocol that both sides have chosen. A client that names none wants the page."""
+        """The negotiated ALPN protocol. A client without ALPN gets the web UI."""
         return self._tls.get_alpn_proto_negotiated() or b"http/1.1"
 
     def visitor(self, address: str) -> Visitor:
-        """What the client has shown."""
+        """The identity that the client has presented."""
         certificate = self._tls.get_peer_certificate()
         if certificate is None:
             return Visitor(address)
         return Visitor(address, f"{certificate.get_serial_number():x}", self._faults.get("fault", ""))
 
     async def shake_hands(self) -> None:
-        """Raises SSL.Error, OSError."""
+        """Perform the handshake. Raises SSL.Error, OSError."""
         while True:
             try:
                 self._tls.do_handshake()
@@ -241,7 +240,7 @@ class _Tls:
                 return
 
     async def pass_in(self, to: asyncio.StreamWriter) -> None:
-        """Pass on what the client sends, until it ends."""
+        """Decrypt the client's data and forward it, until EOF."""
         while True:
             try:
                 to.write(self._tls.recv(_BYTES))
@@ -253,7 +252,7 @@ class _Tls:
                 return
 
     async def pass_out(self, source: asyncio.StreamReader) -> None:
-        """Pass on what the server sends, until it ends."""
+        """Encrypt the backend's data and forward it, until EOF."""
         while data := await source.read(_BYTES):
             self._tls.sendall(data)
             await self._send()

@@ -54,7 +54,7 @@ def parse_network(text: str) -> tuple[SockAddr, int]:
 
 
 def addresses_of(connection: Connection, destnode: int) -> list[PublicIp]:
-    """The public addresses that a node knows, sorted, each with the node that it believes to serve it."""
+    """The public addresses that a node knows, sorted, each with the node that serves it in its view."""
     found: PublicIpList = connection.ask(Control.GET_PUBLIC_IPS, destnode=destnode)
     return in_order(found.ips)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A connection to the local daemon for asyncio programs. Any number of requests can be under way at once.
+"""A connection to the local daemon for asyncio programs. Any number of requests can be in flight at once.
 
 async with await Connection.open() as daemon:
     print(await daemon.ask(Control.GET_PNN))
@@ -25,15 +25,15 @@ from ctdbpy.wire.databases import TraverseStartExt
 from ctdbpy.wire.records import RecData
 
 _READ_BYTES: Final = 1 << 20
-#: If this many messages wait in a queue, or this many bytes of them, the connection reads no more data, not
-#: even answers, until the program has taken a message.
+#: Backpressure: if a queue holds this many messages or bytes, the connection stops reading, even replies,
+#: until the caller consumes a message.
 MESSAGES_MAX: Final = 10_000
 BYTES_MAX: Final = 4 << 20
 _TRAVERSE_SRVID: Final = 0xBE << 56
 
 
 class _Inbox(asyncio.Queue[packets.ReqMessage | None]):
-    """Messages to one srvid that have arrived. None ends them."""
+    """Received messages for one srvid. None marks the end."""
 
     def __init__(self) -> None:
         super().__init__(MESSAGES_MAX)
@@ -241,7 +241,7 @@ class Connection:
             raise NoDaemon(f"cannot send to the daemon at '{self._path}': {error.strerror}") from error
 
     def spawn(self, name: str, coro: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run the reader. However it ends, requests that wait for an answer end, too."""
+        """Start the reader task. When it exits for any reason, pending requests fail."""
         return spawn(name, coro, lambda _: self._end("its reader has ended"))
 
     async def _read(self) -> None:

@@ -24,7 +24,7 @@ from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecBuffer
 
 VERSION: Final = 3
-#: A file with a higher number in this place is not a backup.
+#: A file with a higher value in the version field is not a backup at all.
 VERSION_MAX: Final = 255
 #: Maximum size of a buffer in bytes. Only a buffer with a single record may be larger.
 BUFFER_SIZE: Final = 100_000
@@ -67,8 +67,8 @@ def write_backup(
 ) -> Backup:
     """Write the records of an open database file to a backup, and return its header.
 
-    The records of a persistent or replicated database are those after one commit, never of half a
-    transaction. `on_progress` is called now and then with the number of records written so far.
+    The records of a persistent or replicated database form a consistent snapshot, never half a
+    transaction. `on_progress` is called periodically with the number of records written so far.
 
     The backup is written to a temporary file beside `path`, then renamed. So `path` is never incomplete.
     Raises OSError.

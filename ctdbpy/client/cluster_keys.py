@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Which cluster keys the nodes have, as this node's daemon knows it.
 
-These are ids only. No daemon tells a program a key.
+Only key ids are available: a daemon never reveals a key to a client.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from ctdbpy.wire.structures import NodeMap, Profiles
 
 @dataclass(frozen=True, slots=True)
 class NodeKeys:
-    """One node. ids: the cluster keys that it has, the one that it uses first.
+    """The ids of one node's cluster keys, the active key first.
 
     knows_keys: False for a node that cannot be reached, and for a release without cluster keys.
     links: Which of its links are secure, if it reports that.
@@ -35,7 +35,7 @@ class NodeKeys:
 
 
 def keys_of(connection: Connection) -> tuple[NodeKeys, ...]:
-    """All nodes but deleted ones."""
+    """The key ids of all nodes that are not deleted."""
     nodemap: NodeMap = connection.ask(Control.GET_NODEMAP)
     profiles = profiles_of(connection)
     found = []
@@ -60,7 +60,7 @@ def newer_than(ids: Collection[str], nodes: Iterable[NodeKeys]) -> NodeKeys | No
 
 
 def unsigned_at(connection: Connection, nodes: Collection[int]) -> dict[int, tuple[int, ...]]:
-    """By pnn: the nodes whose heartbeats it accepts unsigned. Nodes that do not report it are missing."""
+    """Map each node to the peers whose unsigned heartbeats it accepts, if it reports them."""
     unsigned = {}
     for pnn, reply in connection.controls(Control.GET_HEARTBEATS, nodes=nodes).items():
         if reply.status == 0:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """A blocking connection to the local daemon: controls, messages, attaching, transactions, traverses.
 
-It handles one request at a time. Messages that arrive in between are kept in `messages`.
+It handles one request at a time. Messages that arrive in between are queued in `messages`.
 """
 
 from __future__ import annotations
@@ -133,7 +133,7 @@ class Connection:
             self._protocol.feed(data)
 
     def next_message(self, timeout_s: float | None = None) -> packets.ReqMessage:
-        """The next message: the oldest kept one, or a new one. Raises NoDaemon, TimeUp."""
+        """The next message: the oldest queued one, or a new one. Raises NoDaemon, TimeUp."""
         while not self.messages:
             packet = self.receive(timeout_s)
             if isinstance(packet, packets.ReqMessage):
@@ -141,7 +141,7 @@ class Connection:
         return self.messages.popleft()
 
     def message_to(self, *srvids: int, timeout_s: float) -> packets.ReqMessage | None:
-        """The next message to one of these srvids, None if none arrives in time. Other messages are kept."""
+        """The next message to one of these srvids, None if none arrives in time. Other ones are queued."""
         for kept in self.messages:
             if kept.srvid in srvids:
                 self.messages.remove(kept)

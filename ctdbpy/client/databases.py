@@ -123,7 +123,7 @@ def open_file(connection: Connection, database: Database) -> Tdb:
 def read_all(database: Database, tdb: Tdb) -> Iterator[RecData]:
     """Iterate over all records in an open file, deleted ones included.
 
-    The records of a persistent or replicated database are those after one commit.
+    The records of a persistent or replicated database form a consistent snapshot.
     """
     walk = bulk.pull(tdb, db_id=database.db_id)
     if not database.is_volatile:
@@ -175,7 +175,7 @@ def replace_records(
     """Replace all records of a database on every active node by those in `buffers`, `count` in total.
 
     renumber: give a persistent or replicated database a sequence number above all that it has had. Then a
-    leader that compares only numbers, as ctdbd does, prefers it to the copy of a node that is away.
+    leader that compares only numbers, as ctdbd does, prefers it to the copy of a node that is offline.
 
     If this fails after the databases were frozen, a recovery restores the old records.
     """
@@ -211,7 +211,7 @@ def _push(
     nodes: list[int],
     number: int,
 ) -> None:
-    """number: if not 0, the least sequence number that the database gets."""
+    """Push the records to the nodes. Unless `min_seqnum` is 0, raise the sequence number to at least that."""
     push = PullDbExt(database.db_id, 0, _SRVID_PUSH)
     cluster.everywhere(Control.DB_PUSH_START, push, nodes)
 

@@ -18,7 +18,7 @@ def node_names(connection: Connection) -> dict[int, str]:
 
 
 def node_sites(connection: Connection) -> dict[int, str]:
-    """The site of each node by pnn. It is empty in a cluster at one place."""
+    """The site of each node by pnn. Empty in a single-site cluster."""
     return node_texts(connection, "site")
 
 
@@ -32,7 +32,7 @@ def node_texts(connection: Connection, field: str) -> dict[int, str]:
 
 
 def find_node(connection: Connection, name: str) -> int:
-    """The number of the node with this name, in upper or lower case. Raises ClientError."""
+    """The number of the node with this name, ignoring case. Raises ClientError."""
     names = node_names(connection)
     for pnn, known in names.items():
         if known.lower() == name.lower():

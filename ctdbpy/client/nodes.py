@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The cluster as seen by a client: node flags, the leader, and requests that wait until they have worked."""
+"""The cluster as seen by a client: node flags, the leader, and requests that wait for their effect."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ from ctdbpy.wire.srvids import (
 )
 from ctdbpy.wire.structures import DisableMessage, NodeEntry, NodeMap, SrvidMessage, VnnMap
 
-#: If no answer to a request for a takeover run has come after this time, it is sent again.
+#: The retry interval for an unanswered takeover run request.
 ROUND_S: Final = 10.0
-#: Messages report changes. In case one is lost, the client also looks at this interval.
+#: The polling interval, in case a change notification is lost.
 LOOK_S: Final = 0.25
 
-#: Wait before a node that refused because of a recovery is asked again.
+#: The retry delay after a node has refused a request during a recovery.
 REFUSED_S: Final = 0.2
 
 _U32: Final = struct.Struct("=I")
@@ -45,7 +45,7 @@ _I32: Final = struct.Struct("=i")
 
 _T = TypeVar("_T")
 
-#: Called with what the client waits for, each time that this changes.
+#: Called with a description of each new condition that the client waits for.
 Progress = Callable[[str], None]
 
 
@@ -70,7 +70,7 @@ class Cluster:
         self._srvid = SRVID_TOOL_RANGE | 1 << 48 | (os.getpid() & 0xFFFF) << 16
         self._has_flags = False
 
-    # -- questions -------------------------------------------------------------------
+    # -- queries -------------------------------------------------------------------
 
     def nodes(self) -> tuple[NodeEntry, ...]:
         """All nodes that this node's daemon knows, deleted ones included."""
@@ -92,7 +92,7 @@ class Cluster:
             self._hears_leader = True
 
     def leader(self, wait_s: float) -> int | None:
-        """The leader's pnn, None if no node says within `wait_s` that it leads."""
+        """The leader's pnn, None if no node announces itself as leader within `wait_s`."""
         known = self._known_leader()
         if known is not None:
             return known
@@ -133,23 +133,23 @@ class Cluster:
     def wait_healthy(self) -> None:
         """Wait until all nodes are healthy, and no recovery runs. Raises TimeUp."""
 
-        def are_well() -> int | None:
+        def all_healthy() -> int | None:
             if any(node.flags & ~NodeFlag.DELETED for node in self.nodes()):
                 return None
             return self._settled_generation()
 
-        self.until("all nodes are healthy", are_well)
+        self.until("all nodes are healthy", all_healthy)
 
     # -- requests --------------------------------------------------------------------
 
     def wait_for_flags(self, pnn: int, flags: NodeFlag, *, are_set: bool) -> None:
         """Wait until this node's daemon sees one of these flags on a node, or none of them. Raises TimeUp."""
 
-        def is_so() -> bool | None:
+        def flags_match() -> bool | None:
             return bool(self.node(pnn).flags & flags) is are_set or None
 
         what = f"node {pnn} is {'' if are_set else 'no longer '}{_spoken(flags)}"
-        self.until(what, is_so)
+        self.until(what, flags_match)
 
     def recover(self, destnode: int) -> None:
         """Start a recovery of the databases, and wait for its end. Raises TimeUp, Refused."""
@@ -260,7 +260,7 @@ class Cluster:
             self._has_flags = True
 
     def until(self, what: str, look: Callable[[], _T | None]) -> _T:
-        """Call `look` until it returns a value: after each message about a change, and every LOOK_S."""
+        """Poll `look` until it returns a value: after each change notification, and every LOOK_S."""
         self._hear_changes()
         deadline = time.monotonic() + self.limit_s
         self.progress(what)

@@ -80,11 +80,11 @@ class Protocol:
     # -- answers -------------------------------------------------------------------------------------
 
     def feed(self, data: bytes) -> None:
-        """Take bytes from the daemon."""
+        """Buffer bytes received from the daemon."""
         self._received += data
 
     def next_records(self, srvid: int) -> list[tuple[bytes, bytes]]:
-        """Key and data of a traverse's records, up to the next other packet. Raises ProtocolError."""
+        """Parse leading traverse records from the buffer, as (key, data) pairs. Raises ProtocolError."""
         records, used = traversed(bytes(self._received), srvid)
         del self._received[:used]
         return records

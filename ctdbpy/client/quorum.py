@@ -17,8 +17,10 @@ from ctdbpy.wire.structures import NodeEntry, Profile, Profiles
 class QuorumState:
     """The quorum that the nodes have agreed on, and what delays a change of it.
 
-    agreement: What all nodes follow. waits: Why the leader does not apply the quorum in the files yet, or "".
-    differing: By pnn, the quorum that a node's files ask for, if it differs from the agreement.
+    Attributes:
+        agreement: The active quorum configuration.
+        waits: Why the leader has not activated the configured quorum yet, or "".
+        differing: The configured quorum of each node on which it differs from the active one.
     """
 
     agreement: Agreement
@@ -27,7 +29,7 @@ class QuorumState:
 
 
 def profiles_of(connection: Connection) -> dict[int, Profile]:
-    """By pnn, what each node says about itself. Nodes that run upstream's daemon are missing."""
+    """The self-description (release, features) of each node. Upstream's daemons have none."""
     reply = connection.control(Control.GET_PROFILES)
     if reply.status != 0:
         return {}
@@ -36,7 +38,7 @@ def profiles_of(connection: Connection) -> dict[int, Profile]:
 
 
 def quorum_of(profiles: Mapping[int, Profile], pnn: int) -> QuorumState | None:
-    """The agreement as node `pnn` knows it, None if the nodes have not made one."""
+    """The quorum as seen by node `pnn`, None if the nodes have not agreed on one."""
     own = profiles.get(pnn)
     agreement = parse_agreement(own.get("agreement")) if own is not None else None
     if agreement is None or not agreement.number:

@@ -13,7 +13,7 @@ from ctdbpy.wire.controls import Control
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """A site as the local node sees it. round_trip_ms: None for its own site, and for one out of reach."""
+    """A site as the local node sees it. round_trip_ms: None for its own site, or an unreachable one."""
 
     name: str
     is_main: bool
@@ -23,7 +23,7 @@ class Site:
 
 
 def sites_of(cluster: Cluster) -> list[Site]:
-    """All sites; none in a cluster at one place."""
+    """List all sites. The list is empty in a single-site cluster."""
     connection = cluster.connection
     names, up = node_sites(connection), connected(cluster.nodes())
     remote, round_trips = node_texts(connection, "remote"), node_texts(connection, "round_trip_ms")
@@ -37,7 +37,7 @@ def sites_of(cluster: Cluster) -> list[Site]:
 
 
 def find_site(sites: list[Site], name: str) -> Site:
-    """The site with this name, in any case. Raises ClientError."""
+    """The site with this name, ignoring case. Raises ClientError."""
     for site in sorted(sites, key=lambda each: each.name != name):
         if site.name.casefold() == name.strip().casefold():
             return site

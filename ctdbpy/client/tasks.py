@@ -14,7 +14,7 @@ _running: set[asyncio.Task[Any]] = set()
 def spawn(
     name: str, coro: Coroutine[Any, Any, None], ended: Callable[[asyncio.Task[None]], object]
 ) -> asyncio.Task[None]:
-    """Run a coroutine beside the caller. `ended` gets the task when it is done, cancelled or has failed."""
+    """Start a background task. `ended` is called with it when it finishes, fails or is cancelled."""
     task = asyncio.create_task(coro, name=name)
     _running.add(task)
     task.add_done_callback(_running.discard)
@@ -23,7 +23,7 @@ def spawn(
 
 
 async def until_one_ends(*coros: Coroutine[Any, Any, None]) -> None:
-    """Run coroutines side by side until one ends, then cancel the others. Raises what that one has raised."""
+    """Run coroutines concurrently until one finishes, then cancel the rest. Propagates its exception."""
     tasks = [spawn(str(coro), coro, _nothing) for coro in coros]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -36,4 +36,4 @@ async def until_one_ends(*coros: Coroutine[Any, Any, None]) -> None:
 
 
 def _nothing(_task: asyncio.Task[None]) -> None:
-    """The caller looks at the task itself."""
+    """The caller inspects the task itself."""

@@ -27,7 +27,7 @@ from ctdbpy.wire.misc import GLock, GLockRecord, ServerId
 from ctdbpy.wire.records import SEQNUM_KEY, RecData, RecordHeader
 
 LOCK_DATABASE: Final = "g_lock.tdb"
-#: Interval for looking at a lock that another process holds.
+#: Polling interval for a lock that another process holds.
 _PAUSE_S: Final = 0.02
 _SEQNUM: Final = struct.Struct("=Q")
 _COMMIT_TRIES: Final = 100
@@ -149,7 +149,7 @@ class Transaction:
             self._connection.message_to(timeout_s=_PAUSE_S)
 
     def _try_lock(self) -> ServerId | None:
-        """Take the lock. Returns None, or the process that holds it. Locks of ended processes are ignored."""
+        """Take the lock. Returns None, or the process that holds it. Locks of dead processes are ignored."""
         assert self._locks is not None
         with locked(self._connection, self._locks, self._lock_database, self._lock_name) as record:
             foreign = _samba_holders(record.value)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Who may use the API over the network: the cluster's authority, and what it has granted.
+"""The cluster's CA, and the grants that authorize remote API clients.
 
-Both are in a persistent database, so they are the same on all nodes. A certificate counts while its grant is
-there. Of a token, the database has only the hash.
+A grant gives a role to the holder of a certificate or token. The CA and the grants are stored in a persistent
+database, so all nodes share them. A certificate is accepted while its grant exists. Tokens are stored hashed.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import DbFlag
 
 DATABASE: Final = "ctdbpy_api.tdb"
-#: How long the authority is valid.
+#: Lifetime of the CA certificate.
 _AUTHORITY_DAYS: Final = 3650
-#: Certificates begin a little earlier, because clocks differ.
+#: Certificates are backdated by this much, to allow for clock skew.
 _EARLIER: Final = timedelta(hours=1)
 _AUTHORITY: Final = b"authority"
 _GRANT: Final = b"grant/"
@@ -71,14 +71,14 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Authority:
-    """The certificate that signs all others, and its key, both in PEM."""
+    """The CA certificate and its private key, both in PEM."""
 
     certificate: str
     key: str
 
 
 def find_grants(cluster: Cluster) -> tuple[Grant, ...]:
-    """All grants, by name. Raises ClientError."""
+    """List all grants, sorted by name. Raises ClientError."""
     database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
     with open_file(cluster.connection, database) as tdb:
         found = [each.value for each in read_all(database, tdb) if each.key.startswith(_GRANT) and each.value]
@@ -86,7 +86,7 @@ def find_grants(cluster: Cluster) -> tuple[Grant, ...]:
 
 
 def authority(cluster: Cluster) -> Authority:
-    """The cluster's authority. The first caller makes it. Raises ClientError."""
+    """Return the cluster's CA, creating it on first use. Raises ClientError."""
     database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
     with Transaction(cluster.connection, database) as transaction:
         known = transaction.fetch(_AUTHORITY)
@@ -100,7 +100,7 @@ def authority(cluster: Cluster) -> Authority:
 def grant(
     cluster: Cluster, name: str, role: Role, days: int, *, with_token: bool
 ) -> tuple[Grant, Credentials]:
-    """Grant a role, and return what its holder needs. An earlier grant with this name goes on until its end.
+    """Grant a role and return its credentials. Earlier grants with this name stay valid until they expire.
 
     Raises ClientError.
     """
@@ -131,7 +131,7 @@ def grant(
 
 
 def revoke(cluster: Cluster, name: str) -> int:
-    """End all grants with this name. Returns how many there were. Raises ClientError."""
+    """Revoke all grants with this name, and return their number. Raises ClientError."""
     ended = [each for each in find_grants(cluster) if each.name == name]
     if not ended:
         known = ", ".join(dict.fromkeys(each.name for each in find_grants(cluster))) or "none"
@@ -179,9 +179,9 @@ def _new_authority() -> Authority:
 def sign(
     signer: Authority, name: str, ends: datetime, *, for_server: bool = False, hosts: Sequence[str] = ()
 ) -> tuple[str, str]:
-    """A new certificate and its key, both in PEM.
+    """Issue a certificate, and return it with its key, both in PEM.
 
-    One for a server has SERVER_NAME and the names or addresses in `hosts`; one for a client has none.
+    A server certificate has SERVER_NAME and `hosts` as subject alternative names.
     """
     issuer = x509.load_pem_x509_certificate(signer.certificate.encode())
     signing = serialization.load_pem_private_key(signer.key.encode(), None)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Links that log a browser in to the web page, once.
+"""Single-use links that log a browser in to the web UI.
 
-`ctdbctl page` notes the link's token in a directory that only root can write, and the process that serves the
-page removes the note when the link is used. So only root on this node can make links.
+`ctdbctl page` creates a file for the link's token in a directory that only root can write. The web server
+removes the file when the link is used. So only root on this node can create links.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from ctdbpy.errors import ClientError
 
 #: A link has to be used within this time.
 LINK_LIMIT_S: Final = 600.0
-#: In the directory of the daemon's socket: where the page is served, and the notes about links.
+#: The web UI's socket and the directory of token files, both beside the daemon's socket.
 PAGE_SOCKET: Final = "page.socket"
 _DIRECTORY: Final = "page.links"
 
@@ -48,11 +48,11 @@ def make_link(run: Path, name: str, role: str) -> str:
 
 
 def use_link(run: Path, token: str) -> tuple[str, str] | None:
-    """Use up a link, and return its name and role. None if there is no such link any more."""
+    """Redeem a link, and return its name and role. None if it is unknown, used or expired."""
     note = _note(run / _DIRECTORY, token)
     try:
         age_s, facts = _age_s(note), json.loads(note.read_text(encoding="utf-8"))
-        # If two browsers use the link at once, only one of them can remove the note.
+        # If two browsers use the link at once, only one of them can remove the file.
         note.unlink()
     except (OSError, ValueError):
         return None

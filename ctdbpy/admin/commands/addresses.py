@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Public addresses: which node serves them, on which interfaces they can be, and orders that move them."""
+"""Public addresses: their nodes, interfaces and client connections."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ from ctdbpy.wire.structures import AddrInfo, Connection, IfaceList, PublicIpInfo
 
 @dataclass(frozen=True, slots=True)
 class Address(Answer):
-    """A public address and the node that serves it, None for none.
+    """A public address and the node that serves it, if any.
 
-    confirmed: The node itself says that it serves it. Otherwise this is what the asked node believes.
+    Attributes:
+        confirmed: That node itself reports the address. Otherwise this is only the queried node's view.
     """
 
     address: str
@@ -33,14 +34,20 @@ class Address(Answer):
 
 @dataclass(frozen=True, slots=True)
 class AddressList(Answer):
-    """All public addresses, IPv4 first, each by number."""
+    """All public addresses in numeric order, IPv4 first."""
 
     addresses: tuple[Address, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class AddressInterface(Answer):
-    """An interface that may carry an address. link: `up` or `down`."""
+    """An interface that may host an address.
+
+    Attributes:
+        link: `up` or `down`.
+        addresses_there: The number of public addresses on the interface.
+        has_it: The address is currently on this interface.
+    """
 
     interface: str
     link: str
@@ -50,7 +57,7 @@ class AddressInterface(Answer):
 
 @dataclass(frozen=True, slots=True)
 class AddressInfo(Answer):
-    """What the node `asked` knows about an address."""
+    """The state of an address, as seen by the node `asked`."""
 
     asked: int
     address: str
@@ -62,7 +69,12 @@ class AddressInfo(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Interface(Answer):
-    """An interface for public addresses, and how many are on it. link: `up` or `down`."""
+    """An interface for public addresses.
+
+    Attributes:
+        link: `up` or `down`.
+        addresses: The number of public addresses on the interface.
+    """
 
     interface: str
     link: str
@@ -90,7 +102,7 @@ class ClientConnection(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Connections(Answer):
-    """The clients that the next node of an address has to wake."""
+    """The tickle list of an address: the client connections to reset after a takeover."""
 
     address: str
     count: int
@@ -98,7 +110,11 @@ class Connections(Answer):
 
 
 def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
-    """All public addresses and their nodes. node: Only what this node knows about them."""
+    """Show all public addresses and their nodes.
+
+    Args:
+        node: Show only this node's view.
+    """
     connection = cluster.connection
     if node is not None:
         ips = addresses.addresses_of(connection, target(connection, node))
@@ -109,7 +125,7 @@ def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
     flags = {each.pnn: each.flags for each in entries}
     answers = []
     for each in found:
-        # If no answer says where an address is, tell where this node believes it is.
+        # If no node claims the address, fall back to this node's view.
         pnn = each.pnn if each.pnn != UNKNOWN_PNN else believed.get(each.address, UNKNOWN_PNN)
         state = flag_names(NodeFlag(flags[pnn])) if pnn in flags else None
         answers.append(
@@ -119,7 +135,7 @@ def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
 
 
 def info(cluster: Cluster, *, address: str, node: int | None = None) -> AddressInfo:
-    """What a node knows about an address: its node, and the interfaces it may be on."""
+    """Show which node serves an address, and which interfaces may host it."""
     number = target(cluster.connection, node)
     wanted = addresses.parse_address(address)
     try:
@@ -136,7 +152,7 @@ def info(cluster: Cluster, *, address: str, node: int | None = None) -> AddressI
 
 
 def interfaces(cluster: Cluster, *, node: int | None = None) -> Interfaces:
-    """The interfaces for public addresses."""
+    """Show the interfaces for public addresses."""
     number = target(cluster.connection, node)
     found: IfaceList = cluster.connection.ask(Control.GET_IFACES, destnode=number)
     answers = (
@@ -146,7 +162,11 @@ def interfaces(cluster: Cluster, *, node: int | None = None) -> Interfaces:
 
 
 def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | None = None) -> Connections:
-    """Clients' connections to an address. The next node that serves it has to wake them."""
+    """Show the client connections to an address. They are tickled after a takeover.
+
+    Args:
+        port: Show only connections to this port.
+    """
     wanted = SockAddr(addresses.parse_address(address).host, port)
     number = target(cluster.connection, node)
     found: TickleList = cluster.connection.ask(Control.GET_TCP_TICKLE_LIST, wanted, destnode=number)
@@ -161,7 +181,7 @@ def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | No
 
 
 def move(cluster: Cluster, *, address: str, node: int) -> Done:
-    """Move an address to a node; a later distribution may move it again."""
+    """Move an address to a node. A later takeover run may move it again."""
     number = target(cluster.connection, node)
     wanted = addresses.parse_address(address)
     if all(each.address != wanted for each in addresses.addresses_of(cluster.connection, number)):
@@ -185,7 +205,11 @@ def move(cluster: Cluster, *, address: str, node: int) -> Done:
 def add(
     cluster: Cluster, *, network: str, interface: str, node: int | None = None, wait: bool = True
 ) -> Done:
-    """Add an address (`network`: ADDRESS/BITS) to a node until its daemon ends, and distribute addresses."""
+    """Add an address to a node until its daemon restarts, and redistribute the addresses.
+
+    Args:
+        network: The address and its prefix length, as in 192.0.2.1/24.
+    """
     number = target(cluster.connection, node)
     address, bits = addresses.parse_network(network)
     if not addresses.add(cluster.connection, number, address, bits, interface):
@@ -196,7 +220,7 @@ def add(
 
 
 def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: bool = True) -> Done:
-    """Delete an address from a node until its daemon ends, and distribute addresses."""
+    """Delete an address from a node until its daemon restarts, and redistribute the addresses."""
     wanted = addresses.parse_address(address)
     number = target(cluster.connection, node)
     if not addresses.delete(cluster.connection, number, wanted):
@@ -207,7 +231,7 @@ def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: boo
 
 
 def reload(cluster: Cluster, *, nodes: tuple[int, ...] = ()) -> Done:
-    """Have nodes (all by default) read their public addresses again, and distribute the addresses."""
+    """Reload the public addresses of nodes (all by default), and redistribute the addresses."""
     takes_part = active(cluster.nodes())
     for pnn in nodes:
         if target(cluster.connection, pnn) not in takes_part:
@@ -217,7 +241,7 @@ def reload(cluster: Cluster, *, nodes: tuple[int, ...] = ()) -> Done:
 
 
 def distribute(cluster: Cluster) -> Done:
-    """Distribute the public addresses anew, and wait until that is done."""
+    """Redistribute the public addresses, and wait for the takeover run to finish."""
     cluster.take_over()
     return Done("the public addresses are distributed")
 
@@ -238,7 +262,7 @@ def link_state(cluster: Cluster, *, interface: str, state: str, node: int | None
 
 
 def announce(cluster: Cluster, *, address: str, interface: str, node: int | None = None) -> Done:
-    """Tell the network that an address is at this interface (gratuitous ARP)."""
+    """Send a gratuitous ARP for an address on an interface."""
     number = target(cluster.connection, node)
     wanted = AddrInfo(addresses.parse_address(address), 0, interface)
     cluster.connection.ask(Control.SEND_GRATUITOUS_ARP, wanted, destnode=number)
@@ -248,14 +272,14 @@ def announce(cluster: Cluster, *, address: str, interface: str, node: int | None
 def connection_add(
     cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
 ) -> Done:
-    """Add connections that the next node of their address has to wake."""
+    """Add client connections to the tickle list of their address."""
     return _note(cluster, connections, node, Control.TCP_ADD_DELAYED_UPDATE, "added to")
 
 
 def connection_delete(
     cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
 ) -> Done:
-    """Delete connections that the next node of their address has to wake."""
+    """Delete client connections from the tickle list of their address."""
     return _note(cluster, connections, node, Control.TCP_REMOVE, "deleted from")
 
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The form of all answers: frozen dataclasses whose fields are also those of the JSON and of the API.
+"""Answers of commands: frozen dataclasses with the same fields as the JSON output and the gRPC messages.
 
-A node is `node` (its number) and `name`. A time is `at`, or a field that ends with `_at`: ISO 8601 in UTC. A
-length of time ends with its unit. None: not known, or there is none.
+A node appears as `node` (its number) and `name`. Timestamps are named `at` or `*_at`, and are ISO 8601 in
+UTC. Durations end with their unit. None means unknown or absent.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Done(Answer):
-    """Something has been done. `done` says what, in a sentence; the others, what it was done to."""
+    """The result of a change. `done` describes it in a sentence; the other fields identify its target."""
 
     done: str
     node: int | None = None
@@ -36,7 +36,7 @@ class Done(Answer):
 
 
 def record_of(value: Any) -> Any:
-    """An answer as JSON data, with the field names of older releases. Unknown names of nodes are left out."""
+    """Convert an answer to JSON data. Adds legacy field names, and omits unknown node names."""
     match value:
         case Answer():
             record: dict[str, Any] = {}
@@ -57,7 +57,7 @@ def record_of(value: Any) -> Any:
 
 
 def with_names(answer: A, names: Mapping[int, str]) -> A:
-    """Fill in the names of nodes, here and in all answers inside this one."""
+    """Return a copy of the answer with node names filled in, recursively."""
     if not names:
         return answer
     own = [field.name for field in fields(answer)]
@@ -76,7 +76,7 @@ def with_names(answer: A, names: Mapping[int, str]) -> A:
 
 
 def names_in(answer: object) -> dict[int, str]:
-    """By number, the names of nodes that an answer has."""
+    """Collect the node names that occur in an answer, by node number."""
     found: dict[int, str] = {}
     match answer:
         case Answer():
@@ -98,7 +98,7 @@ def _is_name(field: str) -> bool:
 
 
 def moment(wall_us: int) -> str:
-    """A time in ISO 8601 and UTC; "@SECONDS" if no calendar has it."""
+    """Format a timestamp as ISO 8601 in UTC, or as "@SECONDS" if it is out of range."""
     try:
         return datetime.fromtimestamp(wall_us / 1_000_000, UTC).isoformat(timespec="milliseconds")
     except (ValueError, OverflowError, OSError):
@@ -106,5 +106,5 @@ def moment(wall_us: int) -> str:
 
 
 def known(pnn: int) -> int | None:
-    """The number of a node; None for the number that stands for no node."""
+    """Map UNKNOWN_PNN to None."""
     return None if pnn == UNKNOWN_PNN else pnn

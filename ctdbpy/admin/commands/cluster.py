@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The cluster at a glance: whether it serves, what has to be repaired, its leader, and how busy it is."""
+"""The whole cluster: its health verdict, leader, quorum, cluster lock and recoveries."""
 
 from __future__ import annotations
 
@@ -21,16 +21,17 @@ from ctdbpy.wire.link_security import REFUSED
 from ctdbpy.wire.profiles import PERSISTENT_HANDLES
 from ctdbpy.wire.structures import VnnMap
 
-#: A little more than a leader's time between two broadcasts.
+#: Slightly longer than the interval of the leader's broadcasts.
 BROADCAST_S: Final = 1.2
 
 
 @dataclass(frozen=True, slots=True)
 class Finding(Answer):
-    """A problem that an administrator should know, how to repair it, and the node or address concerned.
+    """A problem, its fix, and the affected node or address.
 
-    level: `WARNING`: look at it. `ERROR`: clients cannot work. cause: One word for programs
-    (`admin.health.verdict.Cause`).
+    Attributes:
+        level: `WARNING` needs attention. `ERROR` means that clients cannot work.
+        cause: A machine-readable code (`admin.health.verdict.Cause`).
     """
 
     level: str
@@ -44,7 +45,12 @@ class Finding(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Verdict(Answer):
-    """Whether the cluster serves: `level` is `OK`, `WARNING` or `ERROR`, `text` the result in one line."""
+    """The health of the cluster.
+
+    Attributes:
+        level: `OK`, `WARNING` or `ERROR`.
+        text: A one-line summary.
+    """
 
     level: str
     text: str
@@ -53,7 +59,7 @@ class Verdict(Answer):
 
 @dataclass(frozen=True, slots=True)
 class OtherFile(Answer):
-    """A node whose files ask for another quorum than the one that all nodes follow."""
+    """A node whose configuration specifies a different quorum from the active one."""
 
     OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
 
@@ -64,10 +70,14 @@ class OtherFile(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Quorum(Answer):
-    """What nodes need in order to serve.
+    """The quorum that nodes need in order to serve.
 
-    needed: In words. quorum: `majority`, `lock` or `none`. nodes: Those that count. changes_to: The next
-    agreement, while it changes. waits: Why the one in the files does not come into force yet.
+    Attributes:
+        needed: A description of the rule.
+        quorum: `majority`, `lock` or `none`.
+        nodes: The voting nodes.
+        changes_to: The next rule, while a change is in progress.
+        waits: Why the configured rule is not active yet.
     """
 
     needed: str
@@ -80,7 +90,7 @@ class Quorum(Answer):
 
 @dataclass(frozen=True, slots=True)
 class LinkRules(Answer):
-    """Whether the asked node takes plain links, and has the cluster key."""
+    """Whether the queried node accepts unencrypted links, and whether it has the cluster key."""
 
     setting: str
     has_key: bool
@@ -88,10 +98,13 @@ class LinkRules(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Qualification(Answer):
-    """The last whole run of `ctdbctl qualify` that the asked node knows.
+    """The last complete run of `ctdbctl qualify` that is known to the queried node.
 
-    path: The file system. verdict: `qualified`, `not qualified` or `not tested`. changes: What is different
-    on the nodes since then. text: All this in a sentence.
+    Attributes:
+        path: The tested file system.
+        verdict: `qualified`, `not qualified` or `not tested`.
+        changes: What has changed on the nodes since the run.
+        text: A one-line summary.
     """
 
     path: str
@@ -103,11 +116,17 @@ class Qualification(Answer):
 
 @dataclass(frozen=True, slots=True)
 class ClusterStatus(Answer):
-    """The cluster as one node knows it.
+    """The cluster as seen by one node.
 
-    this_node: The node that was asked. recovery_mode: `NORMAL` or `RECOVERY`. lmasters: Of the present
-    generation. unserved_addresses: Public addresses that no node serves. notes: What else to know.
-    qualification: Not set if the cluster was never tested.
+    Attributes:
+        this_node: The queried node.
+        recovery_mode: `NORMAL` or `RECOVERY`.
+        lmasters: The lmasters of the current generation.
+        unserved_addresses: Public addresses that no node serves.
+        notes: Remarks that do not affect the verdict.
+        qualification: Not set if the cluster was never tested.
+        schema_version: The version of the API and of the JSON output. Within a version, fields are only
+            added.
     """
 
     verdict: Verdict
@@ -125,20 +144,20 @@ class ClusterStatus(Answer):
     link_security: LinkRules | None = None
     #: Front ends fill this in: the daemons do not know it (`admin.qualify.drift`).
     qualification: Qualification | None = None
-    #: Of the API and of the JSON of `ctdbctl`. Within one version, fields are only added.
     schema_version: int = 1
 
 
 def judge(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> Verdict:
-    """Whether the cluster serves, and what has to be repaired.
+    """Show whether the cluster serves its clients, and what has to be fixed.
 
-    settle_s: How long to wait for the end of a recovery that is under way.
+    Args:
+        settle_s: How long to wait for a running recovery to finish.
     """
     return verdict_of(verdict.judge(snapshot.look(cluster.connection, settle_s=settle_s)))
 
 
 def verdict_of(found: verdict.Verdict) -> Verdict:
-    """A verdict as an answer."""
+    """Convert the result of the health evaluation to an answer."""
     findings = (
         Finding(
             each.level.name,
@@ -154,7 +173,7 @@ def verdict_of(found: verdict.Verdict) -> Verdict:
 
 
 def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterStatus:
-    """The verdict, the nodes with their addresses, the leader, and the quorum."""
+    """Show the verdict, the nodes with their addresses, the leader, and the quorum."""
     connection = cluster.connection
     seen = snapshot.look(connection, settle_s=settle_s)
     profiles = profiles_of(connection)
@@ -186,7 +205,7 @@ def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterS
 
 
 def mixed_releases(nodes: Iterable[NodeState]) -> Iterator[str]:
-    """A note if nodes run different releases. New functions wait until all nodes have them."""
+    """Yield a note if nodes run different releases. New features stay off until all nodes support them."""
     by_release: dict[str, list[str]] = {}
     for node in nodes:
         if "DISCONNECTED" not in node.state:
@@ -198,7 +217,7 @@ def mixed_releases(nodes: Iterable[NodeState]) -> Iterator[str]:
 
 
 def unsafe_handles(nodes: Iterable[NodeState]) -> Iterator[str]:
-    """A note if a node runs a release that acknowledges the pushes of Samba 4.25 without copying them."""
+    """Yield a note if a node's release acknowledges Samba 4.25's PUSH_RECORD without replicating it."""
     features = {
         str(node.node): (node.profile or {}).get("features", "").split()
         for node in nodes
@@ -210,7 +229,7 @@ def unsafe_handles(nodes: Iterable[NodeState]) -> Iterator[str]:
 
 
 def _quorum(found: QuorumState | None) -> Quorum | None:
-    """None if the nodes have no agreement on it, as with upstream's daemon."""
+    """None if the nodes have not agreed on a quorum, as with upstream's daemon."""
     if found is None:
         return None
     rule, coming = found.agreement.rule, found.agreement.coming
@@ -240,7 +259,7 @@ def leader_of(connection: Connection) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Leader(Answer):
-    """The leader, None if the asked node follows none."""
+    """The leader that the queried node follows, if any."""
 
     leader: int | None
     leader_name: str | None = None
@@ -257,7 +276,7 @@ class Lmaster(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Lmasters(Answer):
-    """The generation, None during a recovery, and its lmasters."""
+    """The vnnmap. The generation is not set during a recovery."""
 
     generation: int | None
     lmasters: tuple[Lmaster, ...]
@@ -272,7 +291,7 @@ class Mode(Answer):
 
 @dataclass(frozen=True, slots=True)
 class LockStatus(Answer):
-    """The cluster lock (a file or a program) and the node that holds it; all None if there is no lock."""
+    """The cluster lock (a file or a helper program) and its holder. Nothing is set without a lock."""
 
     lock: str | None
     is_held: bool | None = None
@@ -281,12 +300,12 @@ class LockStatus(Answer):
 
 
 def leader(cluster: Cluster) -> Leader:
-    """Which node leads."""
+    """Show which node is the leader."""
     return Leader(leader_of(cluster.connection))
 
 
 def lmasters(cluster: Cluster, *, node: int | None = None) -> Lmasters:
-    """The generation, and the lmasters since the recovery that began it."""
+    """Show the current generation and its lmasters."""
     vnnmap: VnnMap = cluster.connection.ask(Control.GETVNNMAP, destnode=target(cluster.connection, node))
     return Lmasters(_generation(vnnmap), tuple(Lmaster(*each) for each in enumerate(vnnmap.map)))
 
@@ -296,7 +315,7 @@ def _generation(vnnmap: VnnMap) -> int | None:
 
 
 def mode(cluster: Cluster, *, node: int | None = None) -> Mode:
-    """Whether a recovery is under way."""
+    """Show whether a recovery is in progress."""
     return Mode(_recovery_mode(cluster.connection, target(cluster.connection, node)))
 
 
@@ -306,7 +325,7 @@ def _recovery_mode(connection: Connection, pnn: int) -> str:
 
 
 def lock_status(cluster: Cluster, *, node: int | None = None) -> LockStatus:
-    """The cluster lock that a leader has to hold, and the node that holds it."""
+    """Show the cluster lock that a leader has to hold, and the node that holds it."""
     connection = cluster.connection
     path = connection.ask(Control.GET_RECLOCK_FILE, destnode=target(connection, node)) or None
     if path is None:
@@ -317,7 +336,7 @@ def lock_status(cluster: Cluster, *, node: int | None = None) -> LockStatus:
 
 @dataclass(frozen=True, slots=True)
 class Recovered(Answer):
-    """A recovery has begun, or has ended with a new generation."""
+    """A recovery has started, or has finished with a new generation."""
 
     done: str
     generation: int | None = None

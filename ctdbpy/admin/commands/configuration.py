@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Settings: what a node runs with, tunables, and the log level."""
+"""The running configuration, the cluster file, tunables, and the log level."""
 
 from __future__ import annotations
 
@@ -38,9 +38,11 @@ _MOST: Final = 2**32 - 1
 
 @dataclass(frozen=True, slots=True)
 class Settings(Answer):
-    """What a node runs with: settings by name, such as `[cluster] quorum` or `tunable MonitorInterval`.
+    """The running configuration of a node.
 
-    source: The file or directory that they come from.
+    Attributes:
+        source: The file or directory that it was loaded from.
+        settings: Values by name, such as `[cluster] quorum` or `tunable MonitorInterval`.
     """
 
     node: int
@@ -51,7 +53,7 @@ class Settings(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Tunable(Answer):
-    """A tunable, its value on the asked node, and its default."""
+    """A tunable, its value on the queried node, and its default."""
 
     tunable: str
     value: int
@@ -69,7 +71,7 @@ class TunableList(Answer):
 
 @dataclass(frozen=True, slots=True)
 class TunableSet(Answer):
-    """A tunable has a new value until the daemon of the node ends."""
+    """A tunable has a new value until the node's daemon restarts."""
 
     done: str
     tunable: str
@@ -80,7 +82,7 @@ class TunableSet(Answer):
 
 @dataclass(frozen=True, slots=True)
 class LogLevel(Answer):
-    """How much a node's daemon logs: `ERROR`, `WARNING`, `NOTICE`, `INFO` or `DEBUG`."""
+    """The log level of a node's daemon: `ERROR`, `WARNING`, `NOTICE`, `INFO` or `DEBUG`."""
 
     node: int
     log_level: str
@@ -88,7 +90,7 @@ class LogLevel(Answer):
 
 
 def show(cluster: Cluster, *, node: int | None = None) -> Settings:
-    """The settings that a node's daemon runs with."""
+    """Show the running configuration of a node's daemon."""
     number = target(cluster.connection, node)
     request = ConfigurationRequest(ConfigurationAction.READ)
     reply = cluster.connection.control(Control.CONFIGURE, request, destnode=number)
@@ -103,7 +105,7 @@ def show(cluster: Cluster, *, node: int | None = None) -> Settings:
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationFinding(Answer):
-    """A mistake that has to be corrected (`error`), or a hint (`warning`)."""
+    """A problem in the configuration. `level` is `error` (must be fixed) or `warning`."""
 
     level: str
     text: str
@@ -111,7 +113,7 @@ class ConfigurationFinding(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Checked(Answer):
-    """What the nodes find. Without an `error` they can use the configuration."""
+    """The result of a configuration check. The nodes can use the configuration if there is no `error`."""
 
     findings: tuple[ConfigurationFinding, ...]
 
@@ -127,11 +129,16 @@ class Restart(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Applied(Answer):
-    """A cluster file has been brought to all nodes, or with `dry_run` would be.
+    """The result of applying a cluster file, or of a dry run.
 
-    changes: In words. kept: Nodes that have stored it. new: Nodes that are not in the cluster yet, and need a
-    copy. failed: What did not work. restart: What nodes use only after a restart. rolled_back: Why the change
-    was rolled back; then `failed` says so, too. warnings: Dangers of the change.
+    Attributes:
+        changes: A description of each change.
+        kept: Nodes that have stored the file.
+        new: Nodes that have not joined the cluster yet, and need a copy.
+        failed: Error messages, including one for a rollback.
+        restart: Settings that take effect only after a restart.
+        rolled_back: Why the change was rolled back; empty if it was not.
+        warnings: Risks of the change.
     """
 
     changes: tuple[str, ...]
@@ -144,9 +151,12 @@ class Applied(Answer):
 
 
 def check(cluster: Cluster, *, text: str = "") -> Checked:
-    """Have all nodes look for mistakes: in a cluster file, or without `text` in their present configuration.
+    """Validate a cluster file on all nodes.
 
-    `ctdbctl config check` on a node also looks at that host and at the network.
+    On a node, `ctdbctl config check` also checks that host and the network.
+
+    Args:
+        text: The content of the file. If empty, the nodes check their current configuration.
     """
     connection = cluster.connection
     action = ConfigurationAction.CHECK if text else ConfigurationAction.READ
@@ -168,12 +178,17 @@ def apply(
     skip_unreachable: bool = False,
     rollback_after_s: int | None = None,
 ) -> Applied:
-    """Bring a cluster file to every node, and use what needs no restart.
+    """Distribute a cluster file to all nodes, and activate the settings that need no restart.
 
-    If a node finds a mistake, nothing is changed on any node. Programs that run as root can only be changed
-    by `ctdbctl config apply` on a node. skip_unreachable: Leave out nodes that cannot be reached.
-    rollback_after_s: Roll the change back if the cluster does not serve as before within this time; 30 by
-    default, 0 for never.
+    If a node finds an error, no node is changed. Settings that name programs to run as root can only be
+    changed by `ctdbctl config apply` on a node.
+
+    Args:
+        text: The content of cluster.yaml.
+        dry_run: Only report what would change.
+        skip_unreachable: Skip nodes that cannot be reached.
+        rollback_after_s: Roll back unless the cluster serves as before within this time. The default is 30; 0
+            disables the rollback.
     """
     plan = make_plan(cluster, text, Path(GIVEN_FILE), skip_unreachable=skip_unreachable)
     changes = tuple(plan.told())
@@ -199,7 +214,7 @@ def apply(
 
 
 def tunables(cluster: Cluster, *, node: int | None = None) -> TunableList:
-    """All tunables of a node, and what they mean."""
+    """Show all tunables of a node, and what they mean."""
     connection = cluster.connection
     number = target(connection, node)
     listed: VarList = connection.ask(Control.LIST_TUNABLES, destnode=number)
@@ -212,7 +227,7 @@ def tunables(cluster: Cluster, *, node: int | None = None) -> TunableList:
 
 
 def get_tunable(cluster: Cluster, *, tunable: str, node: int | None = None) -> Tunable:
-    """One tunable of a node."""
+    """Show one tunable of a node."""
     number = target(cluster.connection, node)
     name = known_tunable(cluster.connection, tunable, number)
     return _described(name, cluster.connection.ask(Control.GET_TUNABLE, name, destnode=number))
@@ -226,9 +241,10 @@ def _described(name: str, value: int) -> Tunable:
 
 
 def set_tunable(cluster: Cluster, *, tunable: str, value: str, node: int | None = None) -> TunableSet:
-    """Set a tunable on a node until its daemon ends.
+    """Set a tunable on a node until its daemon restarts.
 
-    value: A number in the tunable's unit, or a number with a unit (15s, 5min, 10MB), or yes or no.
+    Args:
+        value: A number in the tunable's unit, a number with a unit (15s, 5min, 10MB), yes or no.
     """
     connection = cluster.connection
     number = target(connection, node)
@@ -254,7 +270,7 @@ def set_tunable(cluster: Cluster, *, tunable: str, value: str, node: int | None 
 
 
 def _own() -> list[str]:
-    """ctdbpy's own tunables. LIST_TUNABLES leaves them out, so that its answer is upstream's."""
+    """ctdbpy's own tunables. LIST_TUNABLES leaves them out, so that its reply matches upstream's."""
     return [spec.name for spec in OWN_TUNABLES if not spec.obsolete]
 
 
@@ -271,7 +287,7 @@ def unit_of(name: str) -> str:
 
 
 def known_tunable(connection: Connection, name: str, node: int) -> str:
-    """The tunable with this name, in upper or lower case. Raises ClientError."""
+    """Return the canonical name of a tunable, ignoring case. Raises ClientError."""
     listed: VarList = connection.ask(Control.LIST_TUNABLES, destnode=node)
     names = (*listed.names, *_own())
     for each in names:
@@ -286,7 +302,7 @@ def known_tunable(connection: Connection, name: str, node: int) -> str:
 
 
 def log_level(cluster: Cluster, *, node: int | None = None) -> LogLevel:
-    """How much a node's daemon logs."""
+    """Show the log level of a node's daemon."""
     number = target(cluster.connection, node)
     found = cluster.connection.ask(Control.GET_DEBUG, destnode=number)
     name = max((each for each in LOG_LEVELS.items() if each[1] <= found), key=lambda each: each[1])[0]
@@ -294,7 +310,7 @@ def log_level(cluster: Cluster, *, node: int | None = None) -> LogLevel:
 
 
 def set_log_level(cluster: Cluster, *, level: str, node: int | None = None) -> Done:
-    """Set how much a node's daemon logs, until it ends."""
+    """Set the log level of a node's daemon until it restarts."""
     number = target(cluster.connection, node)
     wanted = parse_log_level(level)
     if wanted is None:

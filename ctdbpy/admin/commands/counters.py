@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How busy the cluster is: counters of the nodes, and the records that move most."""
+"""Load statistics: the counters of the nodes, and the records that migrate most often."""
 
 from __future__ import annotations
 
@@ -22,10 +22,12 @@ _HOT_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Counters(Answer):
-    """What a node's daemon counts. Those without a unit count from its start, or from a reset.
+    """The main counters of a node's daemon, since its start or the last reset.
 
-    migrations: Records that came to the node. clients, pending_calls, waiting_locks: At this moment.
-    call_seconds_max: The longest wait for a record since the start.
+    Attributes:
+        migrations: Records that migrated to the node.
+        clients: A current value, as are `pending_calls` and `waiting_locks`.
+        call_seconds_max: The longest wait for a record.
     """
 
     node: int
@@ -44,7 +46,12 @@ class Counters(Answer):
 
 @dataclass(frozen=True, slots=True)
 class HotRecord(Answer):
-    """A record that moves often. key: In hexadecimal digits. hops: Its most moves within a second."""
+    """A record that migrates often.
+
+    Attributes:
+        key: The key in hexadecimal.
+        hops: The highest number of migrations within one second.
+    """
 
     database: str
     key: str
@@ -53,9 +60,9 @@ class HotRecord(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Activity(Answer):
-    """The counters of the nodes that answer at once, and the hottest records of the asked one.
+    """The counters of the nodes that reply promptly, and the hottest records of the queried node.
 
-    Two answers give speeds: a difference of counters, divided by that of `monotonic_s`.
+    To get a rate, divide the change of a counter between two answers by the change of `monotonic_s`.
     """
 
     at: str
@@ -88,7 +95,7 @@ class CountersHistory(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Latency(Answer):
-    """How often something was timed, and how many seconds it took."""
+    """The number of timed operations, and their duration in seconds."""
 
     count: int
     min: float
@@ -98,7 +105,11 @@ class Latency(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Counter(Answer):
-    """A counter by upstream's name, in a group as `group.counter`. One of the other fields is set."""
+    """A counter under upstream's name, or `group.counter`. Exactly one of the other fields is set.
+
+    Attributes:
+        wall_s: A Unix timestamp.
+    """
 
     counter: str
     value: int | None = None
@@ -109,7 +120,7 @@ class Counter(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Counted(Answer):
-    """All that a node has counted, for itself or for one database."""
+    """All counters of a node, or of one of its databases."""
 
     node: int
     counters: tuple[Counter, ...]
@@ -118,7 +129,7 @@ class Counted(Answer):
 
 
 def statistics(cluster: Cluster, *, node: int | None = None) -> Counted:
-    """All that a node's daemon has counted."""
+    """Show all counters of a node's daemon."""
     number = target(cluster.connection, node)
     return Counted(number, tuple(counters_of(cluster.connection.ask(Control.STATISTICS, destnode=number))))
 
@@ -131,7 +142,7 @@ def statistics_reset(cluster: Cluster, *, node: int | None = None) -> Done:
 
 
 def counters_of(structure: Any, prefix: str = "") -> Iterator[Counter]:
-    """The counters in a daemon's statistics, without the hot keys."""
+    """Flatten a daemon's statistics into counters, omitting the hot keys."""
     for field in fields(structure):
         name, each = f"{prefix}{field.name}", getattr(structure, field.name)
         match each:
@@ -150,7 +161,7 @@ def counters_of(structure: Any, prefix: str = "") -> Iterator[Counter]:
 
 
 def activity(cluster: Cluster) -> Activity:
-    """How busy the nodes are, and which records move most."""
+    """Show the load of the nodes, and the records that migrate most often."""
     connection = cluster.connection
     replies = connection.controls(Control.STATISTICS, nodes=connected(cluster.nodes()), timeout_s=PATIENCE_S)
     counted: Mapping[int, Statistics] = {
@@ -184,7 +195,7 @@ def _counters(pnn: int, found: Statistics) -> Counters:
 
 def hot_records(connection: Connection) -> tuple[HotRecord, ...]:
     """The records of all volatile databases that move most, the hottest first."""
-    # Imported here because it loads libtdb, which most commands do without.
+    # Imported here because it loads libtdb, which most commands do not need.
     from ctdbpy.client import databases
 
     found: list[HotRecord] = []
@@ -202,7 +213,11 @@ def hot_of(database: str, keys: tuple[HotKey, ...]) -> list[HotRecord]:
 
 
 def history(cluster: Cluster, *, node: int | None = None, count: int = 10) -> CountersHistory:
-    """The counters of a node's daemon for each interval, the newest first."""
+    """Show the counters of a node's daemon for each interval, the newest first.
+
+    Args:
+        count: How many intervals to show.
+    """
     number = target(cluster.connection, node)
     found: StatisticsList = cluster.connection.ask(Control.GET_STAT_HISTORY, destnode=number)
     entries = [each for each in found.entries if each.start.sec][:count]

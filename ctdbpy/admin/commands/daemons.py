@@ -18,7 +18,7 @@ from ctdbpy.wire.structures import NodeEntry, NodeMap, PidSrvid
 
 @dataclass(frozen=True, slots=True)
 class DaemonState(Answer):
-    """run_state: `INIT`, `SETUP`, `FIRST_RECOVERY`, `STARTUP`, `RUNNING` or `SHUTDOWN`."""
+    """The run state of a daemon: `INIT`, `SETUP`, `FIRST_RECOVERY`, `STARTUP`, `RUNNING` or `SHUTDOWN`."""
 
     node: int
     run_state: str
@@ -46,26 +46,30 @@ class ClientProcess(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Reloaded(Answer):
-    """changes: What the nodes file changes, in words."""
+    """The result of reloading the nodes file, with a description of each change."""
 
     done: str
     changes: tuple[str, ...] = ()
 
 
 def runstate(cluster: Cluster, *, node: int | None = None) -> DaemonState:
-    """The run state of a node's daemon."""
+    """Show the run state of a node's daemon."""
     number = target(cluster.connection, node)
     return DaemonState(number, RunState(cluster.connection.ask(Control.GET_RUNSTATE, destnode=number)).name)
 
 
 def pid(cluster: Cluster, *, node: int | None = None) -> DaemonPid:
-    """The process id of a node's daemon."""
+    """Show the process id of a node's daemon."""
     number = target(cluster.connection, node)
     return DaemonPid(number, cluster.connection.control(Control.GET_PID, destnode=number).status)
 
 
 def process(cluster: Cluster, *, process: int, srvid: int = 0, node: int | None = None) -> ClientProcess:
-    """Whether a process is a client of a node's daemon. srvid: It also has to listen for this message."""
+    """Check whether a process is a client of a node's daemon.
+
+    Args:
+        srvid: If not 0, also check that the process has registered this srvid.
+    """
     number = target(cluster.connection, node)
     if srvid:
         reply = cluster.connection.control(Control.CHECK_PID_SRVID, PidSrvid(process, srvid), destnode=number)
@@ -75,7 +79,11 @@ def process(cluster: Cluster, *, process: int, srvid: int = 0, node: int | None 
 
 
 def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
-    """Have all nodes read the nodes file again, after checking that it is the same everywhere."""
+    """Reload the nodes file on all nodes, after checking that it is the same everywhere.
+
+    Args:
+        dry_run: Only report what would change.
+    """
     entries = cluster.nodes()
     reachable = connected(entries)
     files = cluster.everywhere(Control.GET_NODES_FILE, None, reachable)
@@ -102,7 +110,7 @@ def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
 
 
 def _changes(before: tuple[NodeEntry, ...], wanted: NodeMap) -> list[str]:
-    """What the nodes file changes, as texts. Raises ClientError for changes that are not allowed."""
+    """Describe the changes in the nodes file. Raises ClientError for changes that are not allowed."""
     if len(wanted.nodes) < len(before):
         raise ClientError(
             f"cannot reload the nodes: the file has {len(wanted.nodes)} lines for {len(before)} nodes; "

@@ -43,7 +43,7 @@ _MODES: Final = {
 }
 MODES: Final = tuple(_MODES)
 
-#: libtdb opens a file once in a process, so threads take turns.
+#: libtdb can open a file only once per process, so threads have to serialize their access.
 _files = threading.Lock()
 
 
@@ -51,7 +51,9 @@ _files = threading.Lock()
 class DatabaseState(Answer):
     """A node's copy of a database.
 
-    kind: `volatile`, `persistent` or `replicated`. health: `OK`, or why not.
+    Attributes:
+        kind: `volatile`, `persistent` or `replicated`.
+        health: `OK`, or why the copy is unhealthy.
     """
 
     name: str
@@ -71,7 +73,7 @@ class DatabaseList(Answer):
 
 @dataclass(frozen=True, slots=True)
 class HotRecords(Answer):
-    """The records of a database that move most, the hottest first."""
+    """The records of a database that migrate most often, the hottest first."""
 
     hot_records: tuple[HotRecord, ...]
 
@@ -86,7 +88,7 @@ class Record(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Stored(Answer):
-    """Something has been done to a database. records: How many records were stored or deleted."""
+    """The result of a change to a database. `records` counts the stored or deleted records."""
 
     done: str
     records: int = 0
@@ -104,14 +106,14 @@ class Conflict(ClientError):
 
 
 def list_(cluster: Cluster, *, node: int | None = None) -> DatabaseList:
-    """The databases that a node has attached."""
+    """Show the databases that a node has attached."""
     number = target(cluster.connection, node)
     found = sorted(databases.list_databases(cluster.connection, number), key=lambda each: each.name)
     return DatabaseList(tuple(_state(cluster.connection, each, number) for each in found))
 
 
 def status(cluster: Cluster, *, database: str, node: int | None = None) -> DatabaseState:
-    """Kind, modes, health and file of a database."""
+    """Show the kind, modes, health and file of a database."""
     number = target(cluster.connection, node)
     return _state(cluster.connection, databases.find_database(cluster.connection, database), number)
 
@@ -129,19 +131,19 @@ def _state(connection: Connection, database: Database, node: int) -> DatabaseSta
 
 
 def hot(cluster: Cluster, *, database: str, node: int | None = None) -> HotRecords:
-    """The records of a database that migrate most often."""
+    """Show the records of a database that migrate most often."""
     return HotRecords(statistics(cluster, database=database, node=node).hot_records)
 
 
 def seqnum(cluster: Cluster, *, database: str, node: int | None = None) -> SequenceNumber:
-    """How often a persistent or replicated database has been changed."""
+    """Show how often a persistent or replicated database has been changed."""
     found = databases.find_database(cluster.connection, database)
     number = target(cluster.connection, node)
     return SequenceNumber(cluster.connection.ask(Control.GET_DB_SEQNUM, found.db_id, destnode=number))
 
 
 def statistics(cluster: Cluster, *, database: str, node: int | None = None) -> Counted:
-    """What a node has counted for a database, and its hot records."""
+    """Show a node's counters for a database, and its hot records."""
     found = databases.find_database(cluster.connection, database)
     number = target(cluster.connection, node)
     counted: DbStatistics = cluster.connection.ask(Control.GET_DB_STATISTICS, found.db_id, destnode=number)
@@ -152,7 +154,11 @@ def statistics(cluster: Cluster, *, database: str, node: int | None = None) -> C
 
 
 def get(cluster: Cluster, *, database: str, key: bytes, copy: bool = False) -> Record:
-    """A record. One of a volatile database moves to this node, unless a read-only `copy` is enough."""
+    """Read a record. A volatile record migrates to this node.
+
+    Args:
+        copy: Accept a read-only copy instead of migrating the record.
+    """
     connection = cluster.connection
     found = databases.find_database(connection, database)
     with _file(connection, found) as tdb:
@@ -160,8 +166,7 @@ def get(cluster: Cluster, *, database: str, key: bytes, copy: bool = False) -> R
             with locked(connection, tdb, found, key, readonly=copy) as record:
                 value = record.value
         else:
-            # Every node has a copy. A single record is always as some commit has left it, so no lock is
-            # needed.
+            # Every node has a copy. A single fetch always sees a committed value, so no lock is needed.
             value = (tdb.fetch(key) or b"")[RecordHeader.SIZE :]
     if not value:
         text = key.decode("utf-8", "replace")
@@ -172,10 +177,13 @@ def get(cluster: Cluster, *, database: str, key: bytes, copy: bool = False) -> R
 
 @dataclass(frozen=True, slots=True)
 class RecordReason(Answer):
-    """Where a record is, and what its users may wait for.
+    """Where a record is, and why access to it may be slow.
 
-    dmaster, rsn, flags: As this node's copy says; not set if it has none. lmaster: The node that knows
-    which one has it. hops: Its most moves to this node within a second. because: In words.
+    Attributes:
+        dmaster: From the queried node's copy, as are `rsn` and `flags`. Not set if it has no copy.
+        lmaster: The node that tracks the record's dmaster.
+        hops: The highest number of migrations to the queried node within one second.
+        because: Possible causes of delay.
     """
 
     database: str
@@ -194,7 +202,7 @@ class RecordReason(Answer):
 
 
 def why(cluster: Cluster, *, database: str, key: bytes) -> RecordReason:
-    """Where a record is, and why it may be slow, without moving it."""
+    """Explain where a record is and why it may be slow, without migrating it."""
     connection = cluster.connection
     known = databases.find_database(connection, database)
     header = _header(connection, known, key)
@@ -278,7 +286,9 @@ def load(
 ) -> Stored:
     """Store records of a persistent or replicated database in one transaction.
 
-    expected: Raises Conflict, and stores nothing, unless these records have these values. Empty: no record.
+    Args:
+        expected: For compare-and-swap: fail with `conflict` and store nothing unless these records have these
+            values. An empty value means that the record must not exist.
     """
     found = databases.find_database(cluster.connection, database)
     with _turn(), Transaction(cluster.connection, found) as transaction:
@@ -319,7 +329,7 @@ def _turn() -> Iterator[None]:
 
 
 def attach(cluster: Cluster, *, database: str, kind: str = "volatile") -> Stored:
-    """Attach a database on every node, making it if it is not there."""
+    """Attach a database on every node, creating it if it does not exist."""
     if kind not in KINDS:
         raise ClientError(f"cannot attach '{database}': there is no kind '{kind}', only {', '.join(KINDS)}")
     databases.attach(cluster.connection, database, KINDS[kind])
@@ -339,7 +349,10 @@ def detach(cluster: Cluster, *, database: str) -> Stored:
 def mode(cluster: Cluster, *, database: str, mode: str, node: int | None = None) -> Stored:
     """Allow read-only copies of the records of a volatile database, or have nodes keep hot records longer.
 
-    mode: `readonly` or `sticky`. It stays until the database is detached, or the cluster is shut down.
+    A mode stays until the database is detached, or the cluster is shut down.
+
+    Args:
+        mode: `readonly` or `sticky`.
     """
     if mode not in _MODES:
         raise ClientError(f"cannot set mode '{mode}': there are {', '.join(_MODES)}")
@@ -361,7 +374,8 @@ def wipe(cluster: Cluster, *, database: str) -> Stored:
 def vacuum(cluster: Cluster, *, database: str, full: bool = False, node: int | None = None) -> Stored:
     """Remove the deleted records of a volatile database now, without waiting for the next regular run.
 
-    full: Look at every record, not only at those noted as deleted.
+    Args:
+        full: Scan every record, not only those in the delete queue.
     """
     found = databases.find_database(cluster.connection, database)
     number = target(cluster.connection, node)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Fence devices: whether they could switch off lost nodes, and which nodes were fenced."""
+"""Fence devices: whether they work, and which nodes were fenced."""
 
 from __future__ import annotations
 
@@ -23,25 +23,28 @@ from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
 from ctdbpy.wire.packets import ReplyControl
 from ctdbpy.wire.structures import ReasonReport
 
-#: A node may have several devices, each with a time limit of its own.
+#: A node may have several devices, each with its own timeout.
 TEST_LIMIT_S: Final = 400.0
-#: Fencing takes at least this many requests: for the state, to switch, and for the state again.
+#: Fencing takes at least three requests: query the state, power off, and query again.
 _REQUESTS: Final = 3
-#: The state of a device that cannot be asked, or has failed.
+#: The state of a device that cannot be queried, or has failed.
 UNKNOWN: Final = "unknown"
 
-#: The node that has asked a device, the answer, and how long it took.
+#: The node that queried a device, the device's state, and the response time.
 _Seen = tuple[int, FenceState, FenceTime | None]
 
 
 @dataclass(frozen=True, slots=True)
 class FenceDevice(Answer):
-    """A device that can switch off `node`, and what it says.
+    """A device that can fence `node`, and its state.
 
-    order: Devices are tried in this order; those with the same number are used together. state: `on`, `off`,
-    `ready` (the storage) or `unknown`. asked_by: The nodes that got this answer. error: Why the device does
-    not work. seconds: How long the slowest answer took. warning: Why fencing may fail although the device
-    answers.
+    Attributes:
+        order: Devices are tried in this order; those with the same number are used together.
+        state: `on`, `off`, `ready` (storage fencing) or `unknown`.
+        asked_by: The nodes that got this result.
+        error: Why the device does not work.
+        seconds: The slowest response time.
+        warning: Why fencing may fail although the device responds.
     """
 
     node: int
@@ -67,7 +70,7 @@ class NodeWatchdog(Answer):
 
 @dataclass(frozen=True, slots=True)
 class FenceReport(Answer):
-    """What can switch off lost nodes."""
+    """The devices and watchdogs that can fence lost nodes."""
 
     devices: tuple[FenceDevice, ...]
     watchdogs: tuple[NodeWatchdog, ...]
@@ -75,20 +78,20 @@ class FenceReport(Answer):
 
 @dataclass(frozen=True, slots=True)
 class FenceHistory(Answer):
-    """The fencings that the nodes remember since they started, the oldest first."""
+    """The fence events since the nodes started, the oldest first."""
 
     fences: tuple[FenceEvent, ...]
 
 
 def status(cluster: Cluster) -> FenceReport:
-    """The fence devices of all nodes, as each node has found them: at its start, and then once an hour."""
+    """Show the state of all fence devices. Nodes check them at startup, and then once an hour."""
     connection = cluster.connection
     replies = connection.controls(Control.GET_FENCES, nodes=connected(cluster.nodes()))
     return FenceReport(_devices(Control.GET_FENCES, replies), tuple(_watchdogs(connection)))
 
 
 def test(cluster: Cluster, *, node: int) -> FenceReport:
-    """Ask the fence devices of a node now, from every other node. Nothing is switched off."""
+    """Query the fence devices of a node now, from every other node. No node is fenced."""
     connection = cluster.connection
     if node not in [each.pnn for each in nodes_of(connection)]:
         raise ClientError(f"cannot test the fence devices of node {node}: there is no such node")
@@ -103,7 +106,7 @@ def test(cluster: Cluster, *, node: int) -> FenceReport:
 
 
 def history(cluster: Cluster) -> FenceHistory:
-    """Which nodes were fenced and how, and which devices failed."""
+    """Show which nodes were fenced and how, and which devices failed."""
     replies = cluster.connection.controls(Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()))
     reports: list[ReasonReport] = [
         decode_reply(Control.GET_REASONS, reply.data) for reply in replies.values() if reply.status == 0
@@ -122,9 +125,9 @@ def history(cluster: Cluster) -> FenceHistory:
 
 
 def _check(connection: Connection, node: int, askers: Sequence[int]) -> dict[int, ReplyControl]:
-    """The replies of the askers that finish their check of the node's devices in time.
+    """Have `testers` check the node's devices, and return the replies that arrive in time.
 
-    An agent may take longer than ControlTimeout. A node that is asked again goes on with its running check.
+    A fence agent may take longer than ControlTimeout. A repeated control joins the running check.
     """
     replies: dict[int, ReplyControl] = {}
     until_s = monotonic() + TEST_LIMIT_S
@@ -142,7 +145,7 @@ def _watchdogs(connection: Connection) -> Iterator[NodeWatchdog]:
 
 
 def _devices(opcode: Control, replies: Mapping[int, ReplyControl]) -> tuple[FenceDevice, ...]:
-    """One entry for each device and each answer that nodes have got from it."""
+    """Group the replies by device and result."""
     found: dict[tuple[int, int, str, str, str], list[_Seen]] = {}
     for asker, reply in sorted(replies.items()):
         if reply.status != 0:
@@ -156,7 +159,7 @@ def _devices(opcode: Control, replies: Mapping[int, ReplyControl]) -> tuple[Fenc
 
 
 def _device(seen: Sequence[_Seen]) -> FenceDevice:
-    """One device, from equal answers to several nodes."""
+    """Merge the identical results that several nodes got from one device."""
     first = seen[0][1]
     times = [time for _asker, _each, time in seen if time is not None and (first.state or first.error)]
     slowest = max(times, key=lambda time: time.took_ms, default=None)

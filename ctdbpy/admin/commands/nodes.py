@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Nodes: their states, and orders that take them out of service and back."""
+"""Nodes: show their states, take them out of service, and bring them back."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class NodeList(Answer):
 
 
 def list_(cluster: Cluster) -> NodeList:
-    """All nodes: state, since when, why, and the public addresses that they serve."""
+    """Show all nodes with their state, its age and reason, and their public addresses."""
     connection = cluster.connection
     nodes = nodes_of(connection)
     report = reasons_of(connection)
@@ -67,7 +67,7 @@ class Ping(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Running(Answer):
-    """Since when a node's daemon runs, its state, and its last recovery."""
+    """The start time, run state and last recovery of a node's daemon."""
 
     node: int
     now_at: str
@@ -97,7 +97,7 @@ def ping(cluster: Cluster, *, node: int | None = None) -> Ping:
 
 
 def uptime(cluster: Cluster, *, node: int | None = None) -> Running:
-    """Since when a node's daemon runs, and its last recovery."""
+    """Show when a node's daemon started, and its last recovery."""
     number = target(cluster.connection, node)
     found: Uptime = cluster.connection.ask(Control.UPTIME, destnode=number)
     state = cluster.connection.ask(Control.GET_RUNSTATE, destnode=number)
@@ -116,14 +116,14 @@ def _moment(time_s: float) -> str | None:
 
 
 def roles(cluster: Cluster, *, node: int | None = None) -> Roles:
-    """Whether a node may be leader and lmaster."""
+    """Show whether a node may be leader and lmaster."""
     number = target(cluster.connection, node)
     found = cluster.connection.ask(Control.GET_CAPABILITIES, destnode=number)
     return Roles(number, bool(found & Capability.RECMASTER), bool(found & Capability.LMASTER))
 
 
 def set_role(cluster: Cluster, *, role: str, allowed: bool, node: int | None = None) -> Done:
-    """Allow a node to be `leader` or `lmaster`, or forbid it, until its daemon ends."""
+    """Allow a node to be `leader` or `lmaster`, or forbid it, until its daemon restarts."""
     if role not in _ROLES:
         raise ClientError(f"cannot set role '{role}': there are {' and '.join(_ROLES)}")
     number = target(cluster.connection, node)
@@ -145,9 +145,9 @@ def _change(
     already: str,
     wait: bool,
 ) -> Done:
-    """Set or clear a flag of a node, and distribute the addresses anew. Does nothing if the flag is right.
+    """Set or clear a node flag, and redistribute the addresses. Does nothing if the flag is already right.
 
-    text: The answer after a change. already: The answer if there was nothing to change.
+    The answer contains `text` after a change, and `already` otherwise.
     """
     connection = cluster.connection
     number = target(connection, pnn)
@@ -204,7 +204,7 @@ def ban(cluster: Cluster, *, seconds: int, node: int | None = None, wait: bool =
 
 
 def unban(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
-    """End a ban."""
+    """Lift a ban."""
     told = {"text": "is no longer banned", "already": "was not banned"}
     return _change(cluster, node, NodeFlag.BANNED, _banned_for(0), to=False, wait=wait, **told)
 
@@ -216,10 +216,11 @@ def drain(
     clients_limit_s: float = draining.CLIENTS_LIMIT_S,
     force: bool = False,
 ) -> Done:
-    """Take a node out of service gently: move its addresses, let its clients leave, then stop it.
+    """Take a node out of service gracefully: move its addresses, let its clients leave, then stop it.
 
-    clients_limit_s: How long clients have to leave. force: Go on if clients stay, or if no other node can
-    serve an address.
+    Args:
+        clients_limit_s: How long to wait for clients to leave.
+        force: Continue even if clients remain, or if no other node can serve an address.
     """
     number = target(cluster.connection, node)
     draining.drain(
@@ -244,9 +245,10 @@ def resume(cluster: Cluster, *, node: int | None = None) -> Done:
 
 
 def shutdown(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
-    """End a node's daemon. Its public addresses and records go to the other nodes.
+    """Shut down a node's daemon. Its public addresses and records go to the other nodes.
 
-    wait: If it is the daemon of this node, wait for its end.
+    Args:
+        wait: If it is the local daemon, wait until it has exited.
     """
     connection = cluster.connection
     number = target(connection, node)
@@ -269,7 +271,7 @@ def _wait_for_end(connection: Connection) -> None:
 
 
 def confirm_off(cluster: Cluster, *, node: int) -> Done:
-    """Confirm that a lost node is off, if the fence command fails. The other nodes then go on without it.
+    """Confirm that a lost node is off, if the fence command fails. The other nodes then continue without it.
 
     Make sure first that it is off. A node that still runs may overwrite what clients write through other
     nodes from now on.

@@ -31,9 +31,9 @@ from ctdbpy.wire.structures import (
     SockAddr,
 )
 
-#: How many events `why` tells about one node.
+#: How many events `why` shows for one node.
 EVENTS_SHOWN: Final = 10
-#: The newest recoveries that are told.
+#: How many recent recoveries are reported.
 RECOVERIES_MAX: Final = 10
 #: How many known addresses an error lists if the given one is unknown.
 NAMES_MAX: Final = 10
@@ -44,7 +44,7 @@ _KINDS: Final = {verdict.SUSPENDED: "SUSPENDED", verdict.TROUBLE: "TROUBLE"}
 
 @dataclass(frozen=True, slots=True)
 class StateReason(Answer):
-    """Why a node has a flag (`what`), since when, and the node that says so."""
+    """Why a node has the flag `what`, since when, and which node reported it."""
 
     OLD: ClassVar[Mapping[str, str]] = {"since_at": "since"}
 
@@ -57,11 +57,14 @@ class StateReason(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Event(Answer):
-    """Something that happened to a node, told by this node or another one.
+    """Something that happened to a node.
 
-    kind: Such as `flags`, `ban`, `recovery`, `leader`, `fence`. state: The node's flags then. number: Of an
-    event from a stream, its number among those of the node that tells it. position: Of such an event, what a
-    program gives to go on after it.
+    Attributes:
+        told_by: The node that reported the event.
+        kind: Such as `flags`, `ban`, `recovery`, `leader`, `fence`.
+        state: The node's flags at that time.
+        number: In a stream: the event's sequence number on the reporting node.
+        position: In a stream: the cursor for resuming after this event.
     """
 
     OLD: ClassVar[Mapping[str, str]] = {"at": "time", "node": "pnn"}
@@ -87,7 +90,7 @@ class EventList(Answer):
 
 @dataclass(frozen=True, slots=True)
 class NodeReasons(Answer):
-    """A node, its state, and the reasons for it. taken_back_s: Seconds until its ban ends."""
+    """A node, its state, and the reasons for it. The other fields are as in `NodeState`."""
 
     OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
 
@@ -104,7 +107,7 @@ class NodeReasons(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Explanation(Answer):
-    """Why nodes are in their states. `events` are there if the question was about one node."""
+    """Why nodes are in their states. `events` is filled only if one node was requested."""
 
     verdict: Verdict
     nodes: tuple[NodeReasons, ...]
@@ -112,7 +115,7 @@ class Explanation(Answer):
 
 
 def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
-    """Why a node, or every node, is in its present state."""
+    """Explain why a node, or every node, is in its current state."""
     connection = cluster.connection
     nodes = _chosen(connection, node)
     report = _report(connection, node)
@@ -141,14 +144,18 @@ def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
 
 
 def events(cluster: Cluster, *, node: int | None = None, last: int | None = None) -> EventList:
-    """The events of a node, or of all nodes, that this node's daemon knows. `last`: only so many."""
+    """Show the events of a node, or of all nodes, that this node's daemon knows.
+
+    Args:
+        last: Show only this many of the newest events.
+    """
     _chosen(cluster.connection, node)
     found = _report(cluster.connection, node).events.entries
     return EventList(tuple(event_of(each) for each in found[-(last or len(found)) :]))
 
 
 def event_of(event: Reason) -> Event:
-    """An event of a daemon's as an answer."""
+    """Convert a daemon's event to an answer."""
     state = flag_names(NodeFlag(event.flags))
     return Event(moment(event.wall_us), event.pnn, event.source, event.kind, state, event.text)
 
@@ -191,7 +198,7 @@ class RecoveryReason(Answer):
 
 @dataclass(frozen=True, slots=True)
 class FenceEvent(Answer):
-    """Something about the fencing of a node."""
+    """A step in the fencing of a node."""
 
     OLD: ClassVar[Mapping[str, str]] = {"at": "time"}
 
@@ -205,7 +212,7 @@ class FenceEvent(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Recoveries(Answer):
-    """The last recoveries and fencings. answered: The nodes that have answered in time."""
+    """The last recoveries and fence events. `answered` lists the nodes that replied in time."""
 
     OLD: ClassVar[Mapping[str, str]] = {"is_recovering": "recovering"}
 
@@ -216,7 +223,7 @@ class Recoveries(Answer):
 
 
 def why_recovery(cluster: Cluster) -> Recoveries:
-    """Why recoveries ran, as the nodes that led them say."""
+    """Explain why recoveries ran, as reported by their leaders."""
     connection = cluster.connection
     replies = connection.controls(
         Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()), timeout_s=PATIENCE_S
@@ -254,7 +261,7 @@ def _newest(reports: Sequence[ReasonReport], kind: str) -> list[Reason]:
 
 @dataclass(frozen=True, slots=True)
 class Decision(Answer):
-    """The node that should serve an address, None for none, which node decided so, when, and why."""
+    """The node to which an address was assigned, if any. `told_by` made the decision."""
 
     OLD: ClassVar[Mapping[str, str]] = {"at": "time", "node": "pnn"}
 
@@ -279,7 +286,12 @@ class UnfitNode(Answer):
 
 @dataclass(frozen=True, slots=True)
 class AddressReason(Answer):
-    """Where a public address is, and why. hindrances: Why no node serves it. repair: What to do then."""
+    """Where a public address is, and why.
+
+    Attributes:
+        hindrances: Why no node serves the address.
+        repair: How to fix that.
+    """
 
     OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
 
@@ -296,7 +308,7 @@ class AddressReason(Answer):
 
 
 def why_address(cluster: Cluster, *, address: str) -> AddressReason:
-    """Where a public address is, which node decided that, and why.
+    """Explain where a public address is, which node decided that, and why.
 
     Other nodes are only asked if this one does not know the address.
     """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Event scripts of this node: how they ended, and what they said."""
+"""The event scripts of this node: run them, and show their results and output."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire.events import EventStatus, RunRequest, ScriptStatus, StatusRequest
 
 COMPONENT: Final = "legacy"
-#: How long scripts may take if the caller gives no limit.
+#: The default timeout for scripts.
 LIMIT_S: Final = 60
 #: The daemon counts the seconds in 32 bits.
 _LIMIT_MAX_S: Final = 2**31 - 1
@@ -28,7 +28,12 @@ _STATES: Final = {0: "OK", -errno.ENOEXEC: "DISABLED", -errno.ETIMEDOUT: "TIMEDO
 
 @dataclass(frozen=True, slots=True)
 class ScriptRun(Answer):
-    """How a script ended. status: `OK`, `DISABLED`, `TIMEDOUT` or `ERROR` and its exit status."""
+    """The result of one script.
+
+    Attributes:
+        status: `OK`, `DISABLED`, `TIMEDOUT`, or `ERROR` and the exit status.
+        result: The exit status, or a negative errno.
+    """
 
     OLD: ClassVar[Mapping[str, str]] = {"began_at": "began"}
 
@@ -37,20 +42,19 @@ class ScriptRun(Answer):
     seconds: float
     began_at: str
     output: str
-    #: The exit status, or a negative errno.
     result: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class EventRun(Answer):
-    """The scripts of an event in the order in which they ran last."""
+    """The results of an event's last run, in the order of the scripts."""
 
     event: str
     scripts: tuple[ScriptRun, ...]
 
 
 def status(cluster: Cluster, *, event: str = "monitor") -> EventRun:
-    """The results of an event's scripts on this node when it last ran."""
+    """Show the results of the last run of an event's scripts on this node."""
     request = StatusRequest(COMPONENT, event)
     reply = event_socket.ask(event_paths().event_socket, request, timeout_s=cluster.connection.timeout_s)
     if reply.result == errno.EINVAL:
@@ -63,7 +67,7 @@ def status(cluster: Cluster, *, event: str = "monitor") -> EventRun:
 
 
 def runs_of(found: EventStatus) -> tuple[ScriptRun, ...]:
-    """How each script of an event ended."""
+    """Convert the status of an event to the results of its scripts."""
     return tuple(
         ScriptRun(
             script=each.name,
@@ -78,7 +82,7 @@ def runs_of(found: EventStatus) -> tuple[ScriptRun, ...]:
 
 
 def state_of(script: ScriptStatus) -> str:
-    """How a script ended, in a word."""
+    """Format a script's result for display."""
     if script.result < 0 and script.result not in _STATES:
         return f"CANNOT RUN ({os.strerror(-script.result)})"
     return _STATES.get(script.result, f"ERROR {script.result}")
@@ -95,7 +99,8 @@ class ScriptsDone(Answer):
 def run(_cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = LIMIT_S) -> ScriptsDone:
     """Run the scripts of an event on this node now, one after the other, until one fails.
 
-    limit_s: How long they may take; 0 is no limit.
+    Args:
+        limit_s: The timeout; 0 disables it.
     """
     if not 0 <= limit_s <= _LIMIT_MAX_S:
         raise ClientError(f"cannot run scripts for {limit_s} s: give 0 for no limit, or up to {_LIMIT_MAX_S}")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The states of nodes: since when, why, and until when."""
+"""Collects the state of each node, with its reason and age, for `status` and `node list`."""
 
 from __future__ import annotations
 
@@ -21,13 +21,17 @@ from ctdbpy.wire.structures import BanState, IfaceList, NodeEntry, Profile, Reas
 
 @dataclass(frozen=True, slots=True)
 class NodeState(Answer):
-    """A node, as the asked one knows it.
+    """A node, as seen by the queried node.
 
-    state: Flags such as `UNHEALTHY`, joined by `|`; `OK` for none, `PARTIALLYONLINE` if an interface has no
-    link. seconds, since_at: How long it has been in this state, and since when. taken_back_s: When its ban
-    ends. profile: What it says about itself, such as its release. addresses: Public addresses that it serves.
-    link: How the asked node speaks with it: `secure`, `plain` or `refused`. site: Where it is, if the cluster
-    is at several places.
+    Attributes:
+        state: Flags such as `UNHEALTHY`, joined by `|`. `OK` if there are none, `PARTIALLYONLINE` if an
+            interface has no link.
+        seconds: How long the node has been in this state.
+        taken_back_s: Seconds until its ban expires.
+        profile: What the node reports about itself, such as its release.
+        addresses: The public addresses that it serves.
+        link: The queried node's link to it: `secure`, `plain` or `refused`.
+        site: Its site, in a multi-site cluster.
     """
 
     OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
@@ -56,13 +60,13 @@ def node_states(
     profiles: Mapping[int, Profile],
     served: Mapping[str, int | None],
 ) -> tuple[NodeState, ...]:
-    """One answer for each node. `served` has the node of each public address."""
+    """Build the state of each node. `served` maps each public address to its node."""
     partial = _partially_online(connection, nodes)
     left = seconds_left(connection, nodes, standing)
     sites = node_sites(connection)
     found = []
     for node in nodes:
-        # The node is in its present state since the newest reason for one of its flags.
+        # The current state began with the most recent flag change.
         reasons = [
             each for each in standing if each.pnn == node.pnn and each.kind not in (SUSPENDED, TROUBLE)
         ]
@@ -88,14 +92,14 @@ def node_states(
 
 
 def link_to(connection: Connection, profiles: Mapping[int, Profile], pnn: int) -> str | None:
-    """How this node speaks with another one; None for itself, and without a link."""
+    """The security state of the link to a node. None for the local node, or if there is no link."""
     return None if pnn == connection.pnn else link_of(profiles, connection.pnn, pnn)
 
 
 def _partially_online(connection: Connection, nodes: Iterable[NodeEntry]) -> set[int]:
     """Healthy nodes that have an interface without a link.
 
-    Nodes that do not answer within PATIENCE_S are left out.
+    Nodes that do not answer within `PATIENCE_S` are left out.
     """
     well = [node.pnn for node in nodes if not node.flags]
     replies = connection.controls(Control.GET_IFACES, nodes=well, timeout_s=PATIENCE_S)
@@ -113,8 +117,8 @@ def seconds_left(
 ) -> dict[int, int]:
     """Seconds until the ban of each node ends, by pnn.
 
-    Nodes that come and go are banned for some seconds, too.
-    Nodes that cannot be reached, or do not answer within PATIENCE_S, are left out.
+    This includes the short bans of flapping nodes.
+    Nodes that cannot be reached, or do not answer within `PATIENCE_S`, are left out.
     """
     banned = [
         node.pnn

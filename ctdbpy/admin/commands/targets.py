@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The node that a command is about, and the state of this one."""
+"""Resolves and checks the node that a command targets."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.structures import NodeEntry, NodeMap, ReasonReport
 
-#: For details that a command can do without. Nodes that have not answered by then are left out.
+#: The timeout for optional details. Nodes that have not replied by then are omitted.
 PATIENCE_S = 0.15
 
 

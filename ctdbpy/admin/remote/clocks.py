@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Translates readings of another computer's monotonic clock, so that a late message is known to be late."""
+"""Maps another host's monotonic clock to ours, so that delayed messages can be detected."""
 
 from __future__ import annotations
 
 from typing import Final
 
-#: Seconds a second by which two clocks may drift apart. The kernel lets NTP correct a clock by as much.
+#: The maximum drift in seconds per second. This is the kernel's limit for NTP slewing.
 DRIFT: Final = 0.0005
 
 
 class OtherClock:
-    """The fastest message so far tells how far the clocks are apart. Its own travel time is the error."""
+    """Estimates the clock offset from the fastest message so far. The error is that message's latency."""
 
     def __init__(self, there_s: float, here_s: float) -> None:
         """Begin with two readings of about the same moment."""
@@ -18,7 +18,7 @@ class OtherClock:
         self._there_s = there_s
 
     def here_s(self, there_s: float, arrived_s: float) -> float:
-        """The time on our clock at which the other one showed `there_s`, as a message tells."""
+        """Convert the remote timestamp `there_s`, received at `arrived_s`, to our clock."""
         drift_s = DRIFT * max(0.0, there_s - self._there_s)
         self._offset_s = min(self._offset_s + drift_s, arrived_s - there_s)
         self._there_s = there_s

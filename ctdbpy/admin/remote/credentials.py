@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The file with which a program, or an administrator's laptop, proves to the API who it is.
+"""The credentials file with which a client authenticates to the API.
 
-`ctdbctl api grant` makes it: PEM blocks with the cluster's authority, and either a certificate with its
-key, or a line `Token: …`. The file alone gives the role, so only its owner may read it.
+`ctdbctl api grant` creates it. It holds the cluster's CA certificate in PEM, and either a client certificate
+with its key or a line `Token: …`. Anyone who can read the file gets its role.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _TOKEN: Final = re.compile(r"^[ \t]*Token:[ \t]*(\S+)[ \t]*$", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """authority: The certificate that signs those of the nodes. The others are "" if they are not used."""
+    """`authority` is the CA certificate. The other fields are "" if unused."""
 
     authority: str
     certificate: str = ""
@@ -33,7 +33,7 @@ class Credentials:
     token: str = ""
 
     def text(self, about: str) -> str:
-        """The content of the file. about: A line for its reader."""
+        """Format the file, with the comment `about` as its first line."""
         token = f"Token: {self.token}\n" if self.token else ""
         return f"{about}\n{token}{self.key}{self.certificate}{self.authority}"
 

@@ -1,9 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Turns commands and answers into the API's messages and back.
-
-Fields of answers, arguments of commands and fields of messages have the same names, so one function serves
-them all. `tests/unit/api/test_schema.py` holds them to it.
-"""
+"""Converts between commands or answers and protobuf messages, by matching field names."""
 
 from __future__ import annotations
 
@@ -39,7 +35,7 @@ def _load() -> descriptor_pool.DescriptorPool:
 #: All services and messages.
 POOL: Final = _load()
 
-#: By command: the path of its method.
+#: The gRPC method path of each command.
 PATHS: Final[Mapping[Command, str]] = {
     command: f"/{PACKAGE}.{service}/{method_name(command)}"
     for service, commands in COMMANDS.items()
@@ -60,7 +56,7 @@ def message_class(name: str) -> type[Message]:
 
 
 def new_message(name: str, **facts: Any) -> Any:
-    """A message with these fields. protobuf has no types for them."""
+    """Create a message. The result is untyped, because message classes are built at run time."""
     make: Any = message_class(name)
     return make(**facts)
 
@@ -73,7 +69,7 @@ def request_class(command: Command) -> type[Message]:
 
 @cache
 def answer_type(command: Command) -> type[Answer]:
-    """The answer of a command."""
+    """The return type of a command."""
     found: type[Answer] = get_type_hints(command)["return"]
     return found
 
@@ -126,7 +122,7 @@ def _fill(message: Message, facts: Mapping[str, object]) -> None:
 
 
 def facts_of(command: Command, request: Message) -> dict[str, Any]:
-    """The arguments of a command that a request has. Others keep their defaults."""
+    """Extract the arguments that are set in a request. The others keep their defaults."""
     return {
         name: _value(kind, getattr(request, name))
         for name, kind in _arguments(command).items()
@@ -167,7 +163,7 @@ def _is_set(message: Message, name: str) -> bool:
     try:
         return message.HasField(name)
     except ValueError:
-        # Lists, and fields without a presence of their own, always have a value.
+        # Repeated fields, and scalars without `optional`, always have a value.
         return True
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How a client reaches the API, and what an error of the API means."""
+"""gRPC channel settings for API clients, and the translation of gRPC errors."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ PORT: Final = 4380
 SERVER_NAME: Final = "ctdbpy-api"
 PROBLEM: Final = "ctdbpy-problem-bin"
 
-#: A lost node is noticed after KEEPALIVE_MS and KEEPALIVE_WAIT_MS, also while nothing happens.
+#: A lost node is detected after the sum of these two times, even on an idle channel.
 KEEPALIVE_MS: Final = 2_000
 KEEPALIVE_WAIT_MS: Final = 1_000
 
-#: A host that a stream cannot reach within this time is left for the next one.
+#: If a host is not ready within this time, the client tries the next one.
 READY_S: Final = 2.0
 
-#: An order is sent this often to the same host if the connection is lost.
+#: Attempts for a mutating request, all to the same host, if the connection is lost.
 ORDER_TRIES: Final = 3
-#: In the initial metadata of a stream of events: the position at which it begins.
+#: The key in an event stream's initial metadata that holds its start position.
 POSITION: Final = "ctdbpy-position"
 
 OPTIONS: Final[Sequence[tuple[str, Any]]] = (
@@ -34,7 +34,7 @@ OPTIONS: Final[Sequence[tuple[str, Any]]] = (
     ("grpc.keepalive_timeout_ms", KEEPALIVE_WAIT_MS),
     # The same for newer releases of gRPC.
     ("grpc.http2.ping_timeout_ms", KEEPALIVE_WAIT_MS),
-    # Without these two, gRPC waits for minutes between its questions.
+    # Without these two, gRPC waits for minutes between its pings.
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.http2.min_sent_ping_interval_without_data_ms", KEEPALIVE_MS),
     ("grpc.initial_reconnect_backoff_ms", 200),
@@ -45,9 +45,9 @@ OPTIONS: Final[Sequence[tuple[str, Any]]] = (
 
 
 class ApiError(ClientError):
-    """The API could not do what was asked.
+    """An API call failed.
 
-    code: One word for programs (`Problem` in answers.proto). reason, repair: What is wrong, and what to do.
+    `code` is machine-readable (see `Problem` in answers.proto). `reason` is the cause, `repair` the fix.
     """
 
     def __init__(self, code: str, reason: str, repair: str = "") -> None:
@@ -68,7 +68,7 @@ def address_of(host: str) -> str:
 
 
 def security(credentials: Credentials) -> tuple[grpc.ChannelCredentials, Sequence[tuple[str, Any]]]:
-    """What gRPC needs for an encrypted channel."""
+    """The credentials and options for a TLS channel."""
     made = grpc.ssl_channel_credentials(
         credentials.authority.encode(),
         credentials.key.encode() or None,
@@ -78,7 +78,7 @@ def security(credentials: Credentials) -> tuple[grpc.ChannelCredentials, Sequenc
 
 
 def metadata(credentials: Credentials | None) -> tuple[tuple[str, str], ...]:
-    """What goes with each request."""
+    """The authorization metadata for each request."""
     if credentials is None or not credentials.token:
         return ()
     return (("authorization", f"Bearer {credentials.token}"),)
@@ -90,7 +90,7 @@ def begin_of(initial: Iterable[tuple[str, str | bytes]] | None) -> str:
 
 
 def error_of(error: grpc.RpcError, host: str) -> ClientError:
-    """The error of a call, with its reason and repair."""
+    """Convert a gRPC error to an ApiError with the server's reason and fix."""
     assert isinstance(error, grpc.Call | grpc.aio.AioRpcError)
     for key, value in error.trailing_metadata() or ():
         if key == PROBLEM:

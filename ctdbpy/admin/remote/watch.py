@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Follows the changes of an exported directory, for a cache. It connects again whatever has happened.
+"""Subscribes a cache to the changes of an exported directory, and reconnects after any error.
 
 Source: docs/changes.md.
 """
@@ -32,10 +32,12 @@ _CHECK_S: Final = 0.25
 class Notice:
     """What has changed, and how far a cache may rely on the stream.
 
-    inodes: Files whose content or attributes have changed, and directories whose names have.
-    has_gap: Earlier changes may be missing. The stream covers only what the cache asks from now on.
-    is_complete: Every change between the last gap and `as_of_s` has been told. If not, `reason` says why.
-    as_of_s: On this computer's `time.monotonic()`. root: The inode of the directory, 0 if it is unknown.
+    Attributes:
+        inodes: Files whose content or attributes have changed, and directories whose entries have changed.
+        has_gap: Earlier changes may be missing. The stream covers only data that is fetched from now on.
+        is_complete: All changes between the last gap and `as_of_s` were reported. If not, see `reason`.
+        as_of_s: A value of this host's `time.monotonic()`.
+        root: The inode of the directory, 0 if unknown.
     """
 
     inodes: tuple[int, ...] = ()
@@ -50,7 +52,7 @@ class Follower:
     """Iterate over it for notices, at least two a second while a node answers. Errors arrive as notices, too.
 
     hosts, credentials: As for `Client`; the role `view` is enough. path: The directory on the nodes.
-    silence_s: The next host is asked if one is silent for so long, or is out of touch with its cluster.
+    silence_s: Fail over to the next host if one is silent, or cut off from its cluster, for this long.
 
     Raises ClientError if the credentials cannot be read.
     """
@@ -70,7 +72,7 @@ class Follower:
         self._credentials = credentials_for(self._hosts, credentials)
         self._silence_s = silence_s
         self._closed = threading.Event()
-        #: Since when the follower waits for the server. Infinity while the caller works on a notice.
+        #: When the wait for the server began. Infinity while the caller processes a notice.
         self._waiting_s = float("inf")
 
     def close(self) -> None:
@@ -135,6 +137,6 @@ class Follower:
 
 
 def _patient(options: Sequence[tuple[str, Any]]) -> list[tuple[str, Any]]:
-    """The options without gRPC's pings: on a busy long line their short limit would end good streams."""
+    """Remove the keepalive options: on a busy WAN link, their short timeout would abort healthy streams."""
     kept = [each for each in options if "keepalive" not in each[0] and "ping" not in each[0]]
     return [*kept, ("grpc.use_local_subchannel_pool", 1)]

@@ -2,7 +2,7 @@
 """Watches a tree directory by directory, where the kernel cannot watch the whole file system, as with FUSE.
 
 This finds most changes, but not all. It misses files that an NFS server has opened by handle alone, and
-directories that other nodes have made since the last walk. So its findings are hints, and never a promise.
+directories that other nodes have made since the last walk. So its results are only hints.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 
 from ctdbpy.host.files.inotify import Inotify
 
-#: Each watch keeps an inode in the kernel's memory, and Samba needs watches of the same allowance.
+#: Each watch keeps an inode in the kernel's memory, and Samba shares the same inotify limit.
 DIRECTORIES_MAX: Final = 20_000
 #: The tree is walked again after this time, for `_SLICE_S` in each call.
 _WALK_S: Final = 300.0
@@ -23,7 +23,7 @@ _SLICE_S: Final = 0.02
 
 
 class Directories:
-    """Its descriptor is readable after a change."""
+    """A recursive inotify watch. Its descriptor is readable after a change."""
 
     def __init__(self, root: str) -> None:
         """Raises OSError."""
@@ -31,7 +31,7 @@ class Directories:
         self._limit = min(DIRECTORIES_MAX, Inotify.allowance() // 2)
         self._inotify = Inotify()
         self._paths: dict[int, str] = {}
-        #: Directories that wait for a watch, without doubles.
+        #: An ordered set of the directories that still need a watch.
         self._waiting: dict[str, None] = {}
         self._walking: Iterator[None] = iter(())
         self._walk_at_s = 0.0
@@ -82,7 +82,7 @@ class Directories:
                 self._walking = self._enter(self._waiting.popitem()[0])
 
     def _enter(self, path: str) -> Iterator[None]:
-        """Watch a directory and note those in it. Pauses after each name, since there may be millions."""
+        """Watch a directory and queue its subdirectories. Yields after each entry: there may be millions."""
         with suppress(OSError):
             # A renamed directory keeps the number of its watch, and gets its new path here.
             self._paths[self._inotify.watch_writes(path)] = path

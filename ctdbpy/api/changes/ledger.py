@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Adds up the reports of all watchers, and decides whether a stream may call itself complete. No I/O."""
+"""Merges the reports of all watchers, and decides whether a change stream is complete. No I/O."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from ctdbpy.wire.changes import ChangeReport
 #: If a watcher or the daemon is behind by more than this, streams are not complete.
 LATE_S: Final = 2.0
 _FORGET_S: Final = 60.0
-#: So many inodes wait for one reader, about 1 MB. A reader that is further behind gets a gap instead.
+#: The limit of queued inodes per subscriber, about 1 MB. A slower subscriber gets a gap instead.
 WAITING_MAX: Final = 16_384
 
 
 @dataclass(frozen=True, slots=True)
 class Members:
-    """The nodes in service, each as people call it. problem: Why this node cannot be sure of them."""
+    """The active nodes with their display names. `problem` says why the list may be wrong."""
 
     nodes: Mapping[int, str] = field(default_factory=dict)
     generation: int = 0
@@ -31,7 +31,7 @@ class Members:
 
 @dataclass(slots=True, eq=False)
 class Reader:
-    """One stream. basis: What its last notice relied on, None if changes may have been missed since."""
+    """One stream. `epochs` were current at its last notice; None if it may have missed changes since."""
 
     path: PurePosixPath
     wake: Callable[[], None]
@@ -41,7 +41,7 @@ class Reader:
 
 @dataclass(frozen=True, slots=True)
 class _Watcher:
-    """run: Stays the same for as long as no report is missing, and none has a problem."""
+    """One watcher's state. `epoch` changes whenever a report is lost or its problem changes."""
 
     last: ChangeReport
     clock: OtherClock
@@ -50,7 +50,7 @@ class _Watcher:
 
 
 class Ledger:
-    """What this node knows of all watchers, and what each reader has yet to be told."""
+    """The state of all watchers, and the pending changes of each subscriber."""
 
     def __init__(self) -> None:
         self.readers: set[Reader] = set()
@@ -61,7 +61,7 @@ class Ledger:
         self._members_run = next(self._runs)
 
     def note_members(self, asked_s: float, members: Members) -> None:
-        """Take what the daemon has said about the cluster."""
+        """Update the membership from the daemon's reply."""
         self._members_s = asked_s
         self._watchers = {
             key: each for key, each in self._watchers.items() if asked_s - each.as_of_s < _FORGET_S
@@ -73,7 +73,7 @@ class Ledger:
                 reader.wake()
 
     def note_report(self, now_s: float, node: int, report: ChangeReport) -> None:
-        """Take a watcher's report."""
+        """Record a watcher's report, and wake the affected subscribers."""
         path, there_s = PurePosixPath(report.path), report.as_of_us / 1e6
         known = self._watchers.get((node, path))
         clock, run, is_news = OtherClock(there_s, now_s), next(self._runs), True
@@ -90,7 +90,7 @@ class Ledger:
                 reader.wake()
 
     def notice(self, now_s: float, reader: Reader) -> Notice:
-        """What a reader has to be told now."""
+        """Build the next notice for a subscriber, and clear its pending changes."""
         inodes, before = tuple(reader.inodes), reader.basis
         reader.inodes, reader.basis = set(), None
         chosen = {node: self._best(now_s, node, reader.path) for node in self._members.nodes}
@@ -107,13 +107,13 @@ class Ledger:
         )
 
     def own_problem(self, now_s: float) -> str:
-        """Why this node cannot speak for the cluster, "" if it can."""
+        """Why this node's view of the cluster is unreliable, or ""."""
         if not self._members.problem and now_s - self._members_s > LATE_S:
             return "the daemon of the asked node does not answer"
         return self._members.problem
 
     def _best(self, now_s: float, node: int, path: PurePosixPath) -> _Watcher | None:
-        """Of a node's watchers at or above a path, the nearest one that works, or else the nearest one."""
+        """Pick a node's closest watcher at or above a path, preferring healthy ones."""
         found = [each for place in (path, *path.parents) if (each := self._watchers.get((node, place)))]
         return min(found, key=lambda each: bool(_problem_of(now_s, each)), default=None)
 

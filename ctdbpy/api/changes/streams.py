@@ -25,7 +25,7 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqMessage
 from ctdbpy.wire.srvids import SRVID_CHANGES
 
-#: A stream without changes gets a sign of life at this interval.
+#: A stream without changes gets a heartbeat at this interval.
 BEAT_S: Final = 0.5
 STREAMS_MAX: Final = 200
 #: Interval for asking the daemon about the nodes. Each watcher also reports within this time.
@@ -35,7 +35,7 @@ _PATH_MAX: Final = 1024
 
 
 class Streams:
-    """All streams of changes of this API."""
+    """All change streams of this API server."""
 
     def __init__(self, socket: str) -> None:
         self._socket = socket
@@ -43,7 +43,7 @@ class Streams:
         self._collecting: asyncio.Task[None] | None = None
 
     async def follow(self, path: str) -> AsyncGenerator[bytes, None]:
-        """Packed notices about a directory, without end. Raises ValueError, Busy."""
+        """Yield serialized notices about a directory forever. Raises ValueError, Overloaded."""
         if not path.startswith("/") or len(path) > _PATH_MAX:
             raise ValueError(f"cannot follow {path[:100]!r}; give the directory's whole path on the nodes")
         if len(self._ledger.readers) >= STREAMS_MAX:
@@ -115,7 +115,7 @@ async def _members(daemon: Connection) -> Members:
     reasons = (await daemon.ask(Control.GET_REASONS, daemon.pnn)).standing.entries
     names = {each.pnn: each.get("name") for each in (await daemon.ask(Control.GET_NODE_NAMES)).entries}
     called = {pnn: f"node {pnn} ({names[pnn]})" if names.get(pnn) else f"node {pnn}" for pnn in nodes}
-    # A node that is cut off sees no other node, but the others go on changing files.
+    # A node that is cut off sees no other node, but the others keep changing files.
     if daemon.pnn not in nodes or any((each.pnn, each.kind) == (daemon.pnn, SUSPENDED) for each in reasons):
         return Members(problem=f"the asked node, node {daemon.pnn}, is out of service")
     if (await daemon.control(Control.GET_RECMODE)).status != RecoveryMode.NORMAL:

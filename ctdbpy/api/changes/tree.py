@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""One exported directory on this node: what has changed in it, and whether that is all."""
+"""Watches one exported directory on this node, and detects when changes may have been missed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ctdbpy.api.changes.directories import Directories
 from ctdbpy.host.files.fanotify import Fanotify
 
 JUST_BEGUN: Final = "the watcher has just begun"
-#: After a look, changes gather for this time. The kernel joins those of the same file meanwhile.
+#: The minimum time between polls. Meanwhile the kernel merges events of the same file.
 _GATHER_S: Final = 0.01
 _NO_MARKS: Final = (errno.ENODEV, errno.EOPNOTSUPP, errno.EXDEV, errno.ESTALE)
 _OCTAL: Final = re.compile(rb"\\([0-7]{3})")
@@ -23,7 +23,7 @@ _OCTAL: Final = re.compile(rb"\\([0-7]{3})")
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """The inodes that were changed between the last look and `as_of_s`. problem: Why some may be missing."""
+    """The inodes that changed between the last poll and `as_of_s`. `problem` says why some may be missing."""
 
     as_of_s: float
     root: int = 0
@@ -32,14 +32,14 @@ class Look:
 
 
 class Tree:
-    """Follows the directory at a path, also if its file system is mounted later, or anew."""
+    """Watches the directory at a path, even if its file system is mounted later or remounted."""
 
     def __init__(self, path: str) -> None:
         self.path = path
         self._source: Fanotify | Directories | None = None
         self._identity = (0, 0)
         self._looked_s = 0.0
-        #: Why the source is no Fanotify.
+        #: Why inotify is used instead of fanotify.
         self._weakness = ""
         self._mounts = open("/proc/self/mountinfo", "rb", buffering=0)  # noqa: SIM115 (see `close`)
         self._inner_mount = ""
@@ -50,7 +50,7 @@ class Tree:
         self._mounts.close()
 
     def wait(self, limit_s: float) -> None:
-        """Wait until something has changed, or time is up."""
+        """Wait until something has changed, or the timeout expires."""
         waiting = select.poll()
         waiting.poll(1000 * max(0.0, self._looked_s + _GATHER_S - time.monotonic()))
         if self._source is not None:
@@ -58,7 +58,7 @@ class Tree:
         waiting.poll(1000 * limit_s)
 
     def look(self) -> Look:
-        """Take the changes. This blocks for as long as the file system does."""
+        """Collect the changes. This blocks for as long as the file system does."""
         self._looked_s = time.monotonic()
         try:
             fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
@@ -117,7 +117,7 @@ class Tree:
         return bool(news.poll(0))
 
     def _find_inner_mount(self) -> str:
-        """A mount point below the directory, or "". NFS servers may cross it, and the mark does not."""
+        """A mount point below the directory, or "". NFS servers may cross it, but fanotify does not."""
         self._mounts.seek(0)
         inside = os.path.join(os.path.realpath(self.path), "")
         for line in self._mounts.readall().split(b"\n")[:-1]:

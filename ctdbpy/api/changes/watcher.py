@@ -28,14 +28,14 @@ from ctdbpy.wire.srvids import SRVID_CHANGES
 
 log = logging.getLogger("ctdbpy.watch")
 
-#: Without changes, the watcher reports at this interval that it is there.
+#: Without changes, the watcher sends an empty report at this interval.
 BEAT_S: Final = 0.25
 _RETRY_S: Final = 1.0
 _ENDS: Final = (signal.SIGINT, signal.SIGTERM)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Watch until the process is told to end."""
+    """Watch until SIGINT or SIGTERM."""
     parser = _parser()
     given = parser.parse_args(argv)
     if not given.directory or not given.directory.isprintable():

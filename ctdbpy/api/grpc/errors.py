@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Turns errors into gRPC's: a status for every client, and a code, a reason and a repair for programs."""
+"""Maps exceptions to a gRPC status and a machine-readable `Problem`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Incomplete(ClientError):
     """Records may be missing in a traverse."""
 
 
-#: By kind of error, the most special first: gRPC's status, the code, and the repair if the text has none.
+#: Exception class (most specific first), gRPC status, problem code, and default fix.
 _ROWS: Final[tuple[tuple[type[Exception], grpc.StatusCode, str, str], ...]] = (
     (NoEntry, Code.UNAUTHENTICATED, "no_credentials", "make some on a node: 'ctdbctl api grant NAME'"),
     (RoleTooLow, Code.PERMISSION_DENIED, "role_too_low", "ask an administrator for a higher role"),
@@ -48,7 +48,7 @@ _TEXT_MAX: Final = 1000
 
 
 async def fail(context: Any, error: Exception) -> None:
-    """End a call with this error. Does not return."""
+    """Abort a call with this error. Does not return."""
     status, code, repair = next(row[1:] for row in _ROWS if isinstance(error, row[0]))
     text = str(error) if isinstance(error, CtdbpyError | ValueError) else f"{type(error).__name__} in the API"
     reason, _, hint = text.partition("; ")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The API's methods: each checks who calls, carries out a command, and writes changes to the audit log."""
+"""The gRPC handlers: each authorizes the caller, runs a command, and writes changes to the audit log."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ audit = logging.getLogger("ctdbpy.api.audit")
 
 _SHOWN_MAX: Final = 200
 _REASON_MAX: Final = 500
-#: A longer request is not remembered.
+#: Longer requests are not cached.
 _KEPT_BYTES_MAX: Final = 4096
 
 
@@ -48,7 +48,7 @@ Handler = Callable[[Any, Any], Awaitable[bytes]]
 
 @dataclass(frozen=True, slots=True)
 class _Answered:
-    """A method's last question. While its answer is shared, the same request gets the same bytes at once."""
+    """A method's last query. While its answer is cached, an identical request skips serialization."""
 
     request: bytes
     question: object
@@ -57,7 +57,7 @@ class _Answered:
 
 
 class Methods:
-    """All methods of our own services. orders: The file that notes which orders have been carried out."""
+    """The handlers of our own services. `journal` is the file that makes requests idempotent."""
 
     def __init__(self, socket: str, operations: Operations, callers: Callers, orders: Path) -> None:
         self._socket = socket
@@ -87,7 +87,7 @@ class Methods:
         ]
 
     async def finish(self, limit_s: float) -> None:
-        """Wait until changes that have begun have ended, or time is up."""
+        """Wait until running changes have finished, or the timeout expires."""
         await self._once.finish(limit_s)
 
     # -- commands -------------------------------------------------------------------------------------
@@ -162,10 +162,10 @@ class Methods:
             await self._caller(context, Role.VIEW, "Events.Watch")
             history = self._operations.history
             begin = await history.begin(request.after, only_new=request.only_new)
-            # So a caller can go on at another node even if no event has arrived yet.
+            # This lets the client resume on another node even before its first event.
             await context.send_initial_metadata(((POSITION, begin),))
             async for event in history.events(begin):
-                # A caller whose grant has ended gets no further event.
+                # A caller whose grant has expired or was revoked gets no further event.
                 await self._caller(context, Role.VIEW, "Events.Watch")
                 yield message_of(event).SerializeToString()
         except CtdbpyError as error:
@@ -209,7 +209,7 @@ def _unpack(kind: type[Message], packed: bytes) -> Message:
 
 
 def _keep_out(facts: Mapping[str, Any]) -> None:
-    """The key of the cluster's authority does not leave the cluster, not even for administrators."""
+    """Reject access to the API's own database: not even administrators may read the CA key remotely."""
     name = str(facts.get("database", ""))
     try:
         number = int(name, 16) if name.startswith("0x") else None
@@ -231,5 +231,5 @@ def _told(facts: Mapping[str, Any]) -> str:
 
 
 def _line_of(text: object) -> str:
-    """One line for the log, also if a script has said several."""
+    """Join multi-line text, such as script output, into one log line."""
     return " ".join(str(text).split())[:_REASON_MAX]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""gRPC's standard services: whether the server is well, and what it can do (reflection)."""
+"""gRPC's standard health and reflection services."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def service_names() -> list[str]:
 
 
 class _Health:
-    """The server itself, the service "", always serves. Our services do so while the daemon answers."""
+    """The server itself (service "") is always SERVING. Ours are SERVING while the daemon responds."""
 
     def __init__(self, has_daemon: Callable[[], Awaitable[bool]]) -> None:
         self._has_daemon = has_daemon

@@ -35,7 +35,7 @@ _LOOK_S: Final = 0.2
 
 
 async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGenerator[bytes, None]:
-    """Packed `Records`. Raises Incomplete after the last one if some may be missing, or ClientError."""
+    """Yield serialized `Records`. Raises Incomplete at the end if some may be missing, or ClientError."""
     async with await Connection.open(socket) as daemon:
         db_id = await _database_id(daemon, database)
         before = await _circumstances(daemon)
@@ -48,7 +48,7 @@ async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGe
             async for part, size in parts:
                 yield part
                 await pace.rest(size)
-        # The daemon ends a traverse in the same way if a node with records is lost, or if time is up.
+        # The daemon ends a traverse in the same way if a node with records is lost, or on a timeout.
         if (after := await _circumstances(daemon)) != before:
             why = (
                 "the cluster has changed meanwhile"

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What pages can order, and the orders that are carried out at the moment.
+"""The actions that the web UI offers, and the tasks that run them.
 
-An order goes on when its page is closed, and all pages see how far it is. Each has an id from its page, and
-is carried out once, however often it arrives.
+A task continues when its browser disconnects, and all browsers see its progress. The browser gives each
+request an id, which makes retries idempotent.
 """
 
 from __future__ import annotations
@@ -25,20 +25,16 @@ from ctdbpy.errors import CtdbpyError
 
 audit = logging.getLogger("ctdbpy.api.audit")
 
-#: Pages show this many orders; older ones are forgotten when they have ended.
+#: Above this many tasks, the oldest finished ones are dropped.
 TASKS_MAX: Final = 20
-#: Orders that can be under way at once.
+#: The limit of concurrent tasks.
 RUNNING_MAX: Final = 20
 _ID: Final = re.compile(r"[0-9a-f]{16,64}")
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """An order as pages offer it.
-
-    is_for_node: It is about one node. takes, may_take: Names and types of the facts that it needs, or can do
-    without.
-    """
+    """A command that the web UI offers. `required` and `optional` map its arguments to their types."""
 
     command: Command
     title: str
@@ -62,16 +58,16 @@ ACTIONS: Final[Mapping[str, Action]] = {
 
 
 class WrongOrder(Exception):
-    """The order is unknown or malformed. The text says why."""
+    """The action is unknown, or the request is malformed."""
 
 
 class NotAllowed(Exception):
-    """The role does not allow this order."""
+    """The role does not allow this action."""
 
 
 @dataclass(frozen=True, slots=True)
 class Task(Answer):
-    """An order. state: running, done or failed. progress: What it waits for, or how it ended."""
+    """One run of an action. `state` is running, done or failed; `progress` is its current step or result."""
 
     id: str
     at: str
@@ -82,7 +78,7 @@ class Task(Answer):
 
 
 def offered(role: Role) -> list[dict[str, Any]]:
-    """The actions that a role may order, in the words of `ctdbctl`."""
+    """Describe the actions that a role may run, with the help and confirmation texts of `ctdbctl`."""
     return [
         {
             "name": name,
@@ -97,7 +93,7 @@ def offered(role: Role) -> list[dict[str, Any]]:
 
 
 class Orders:
-    """Carries out orders. `changed` is called with all tasks when one of them changes."""
+    """Runs actions. `on_change` is called with all tasks whenever one of them changes."""
 
     def __init__(self, operations: Operations, changed: Callable[[tuple[Task, ...]], None]) -> None:
         self._operations = operations
@@ -106,10 +102,10 @@ class Orders:
         self._tasks: dict[str, Task] = {}
 
     def begin(self, order: Mapping[str, Any], role: Role, by: str) -> Task:
-        """Begin an order, or find it if it has arrived before. Raises WrongOrder, NotAllowed."""
+        """Start a task, or return the existing one with this id. Raises InvalidAction, NotAllowed."""
         order_id = order.get("id")
         if not isinstance(order_id, str) or _ID.fullmatch(order_id) is None:
-            raise WrongOrder("an order needs an id of 16 to 64 hexadecimal digits")
+            raise WrongOrder("a request needs an id of 16 to 64 hexadecimal digits")
         if order_id in self._tasks:
             return self._tasks[order_id]
         name = order.get("action")
@@ -125,7 +121,7 @@ class Orders:
             if fact in facts and (type(facts[fact]) is not kind or not str(facts[fact]).isprintable()):
                 raise WrongOrder(f"'{name}' needs '{fact}'")
         if sum(task.state == "running" for task in self._tasks.values()) >= RUNNING_MAX:
-            raise WrongOrder(f"{RUNNING_MAX} orders are under way; wait for one to end")
+            raise WrongOrder(f"{RUNNING_MAX} actions are running; wait for one to finish")
         about = f" {facts['address']} to" if "address" in facts else ""
         text = f"{action.title}{about}" + (f" node {facts['node']}" if "node" in facts else "")
         task = Task(order_id, moment(time.time_ns() // 1000), text, by)
@@ -134,13 +130,13 @@ class Orders:
         return task
 
     async def _carry_out(self, task: Task, command: Command, facts: Mapping[str, Any]) -> None:
-        def waits(what: str) -> None:
+        def report(what: str) -> None:
             self._keep(replace(task, progress=f"waiting until {what}"))
 
         order = f"{task.by} on the web page: {task.text}"
         audit.info("%s: begins", order)
         try:
-            answer = await self._operations.call(command, on_progress=waits, **facts)
+            answer = await self._operations.call(command, on_progress=report, **facts)
         except CtdbpyError as error:
             audit.info("%s: %s", order, error)
             self._keep(replace(task, state="failed", progress=str(error)))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the page tells when its reader asks for one address, or for one node."""
+"""Data for the web UI's dialogs about one address or one node."""
 
 from __future__ import annotations
 
@@ -18,16 +18,18 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.structures import PublicIpInfo, SockAddr
 
-#: The page names this many clients of an address.
+#: The dialog lists this many clients of an address.
 CLIENTS_MAX: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
 class Place(Answer):
-    """Why the address is there.
+    """Why an address is on its node, and what moving it would affect.
 
-    hosts: Healthy nodes that could serve it. connections: Those that would be cut off if it moved, as far as
-    its node knows them. clients: Their addresses, the busiest first.
+    Attributes:
+        hosts: Healthy nodes that could serve it.
+        connections: The known client connections, which a move would break.
+        clients: The addresses of those clients, the busiest first.
     """
 
     why: AddressReason
@@ -45,7 +47,7 @@ class AboutNode(Answer):
 
 
 def place_of(cluster: Cluster, *, address: str) -> Place:
-    """Ask this node why, and the healthy nodes whether they could serve the address. Raises ClientError."""
+    """Collect the placement reason, candidate nodes and clients of an address. Raises ClientError."""
     why = reasons.why_address(cluster, address=address)
     connection = cluster.connection
     healthy = [node.pnn for node in nodes_of(connection) if not node.flags]
@@ -68,7 +70,7 @@ def place_of(cluster: Cluster, *, address: str) -> Place:
 
 
 def about_node(cluster: Cluster, *, node: int) -> AboutNode:
-    """Why a node is in its state, and since when its daemon runs. Raises ClientError."""
+    """Why a node is in its state, and when its daemon started. Raises ClientError."""
     (why,) = reasons.why(cluster, node=node).nodes
     running = None
     with suppress(ClientError):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Numbers for the page's graphs: what each node did in each second, and the records that move most."""
+"""Data for the web UI's graphs: the load of each node per second, and the hottest records."""
 
 from __future__ import annotations
 
@@ -29,10 +29,13 @@ _KEY_MAX: Final = 80
 
 @dataclass(frozen=True, slots=True)
 class Figures(Answer):
-    """What a node did in one second.
+    """The load of a node during one second.
 
-    clients: Connections of clients to public addresses, None if it is not known. calls, moves: Calls for
-    records, and records that came to the node. latency_s: The mean time of a call, None if there was none.
+    Attributes:
+        clients: Client connections to public addresses, None if unknown.
+        calls: Record calls.
+        moves: Records that migrated to the node.
+        latency_s: The mean call latency, None without calls.
     """
 
     clients: int | None
@@ -43,7 +46,7 @@ class Figures(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Sample(Answer):
-    """The figures of the nodes that answered, by node."""
+    """The load of the nodes that answered, by node."""
 
     at: str
     nodes: Mapping[int, Figures]
@@ -58,7 +61,7 @@ class Samples(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Reading(Answer):
-    """Counters of the nodes that answered, and the hottest records of the asked one."""
+    """Counters of the nodes that answered, and the hottest records of the local node."""
 
     at: str
     counters: Mapping[int, Statistics]
@@ -70,7 +73,7 @@ def read(cluster: Cluster) -> Reading:
     """Read the counters of all nodes."""
     connection, nodes = cluster.connection, connected(cluster.nodes())
     counted = connection.controls(Control.STATISTICS, nodes=nodes, timeout_s=PATIENCE_S)
-    # A node delays its answer while it has the given number of connections. None has this many.
+    # GET_CONNECTIONS blocks while the count equals its argument, so pass an impossible count.
     served = connection.controls(Control.GET_CONNECTIONS, 0xFFFFFFFF, nodes=nodes, timeout_s=PATIENCE_S)
     return Reading(
         at=moment(time.time_ns() // 1000),
@@ -89,7 +92,7 @@ def read(cluster: Cluster) -> Reading:
 
 
 def sample(before: Reading, now: Reading) -> Sample:
-    """What the nodes did between two readings."""
+    """Compute the load of each node between two readings."""
     found = {
         pnn: _between(before.counters[pnn], counted, now.clients.get(pnn))
         for pnn, counted in now.counters.items()
@@ -99,7 +102,7 @@ def sample(before: Reading, now: Reading) -> Sample:
 
 
 def past(cluster: Cluster) -> Samples:
-    """What the daemons themselves remember: up to a hundred intervals, usually of a second."""
+    """Read the daemons' statistics history: up to a hundred intervals, usually of one second."""
     nodes = connected(cluster.nodes())
     replies = cluster.connection.controls(Control.GET_STAT_HISTORY, nodes=nodes, timeout_s=PATIENCE_S)
     by_second: dict[int, dict[int, Figures]] = {}
@@ -126,7 +129,7 @@ def _between(before: Statistics, now: Statistics, clients: int | None) -> Figure
     seconds = now.current.time_s - before.current.time_s
     calls, moves = now.total_calls - before.total_calls, now.node.reply_dmaster - before.node.reply_dmaster
     if seconds <= 0 or calls < 0 or moves < 0:
-        # The daemon has started anew, its counters were reset, or its clock was set.
+        # The daemon has restarted, its counters were reset, or its clock was set.
         return None
     return Figures(clients, calls / seconds, moves / seconds, _latency_s(before, now))
 
@@ -138,7 +141,7 @@ def _latency_s(before: Statistics, after: Statistics) -> float | None:
 
 
 def described(record: HotRecord) -> dict[str, Any]:
-    """A hot record with its key in words: a file's inode, or text if it is one."""
+    """Convert a hot record to JSON data, decoding its key as a file id or as text if possible."""
     key = bytes.fromhex(record.key)
     about = None
     if record.database in _FILES and len(key) >= _FILE_ID.size:

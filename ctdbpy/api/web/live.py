@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The stream of changes for all open pages. While no page is open, nothing is asked.
+"""Pushes live updates to all open web UIs. The cluster is polled only while a browser is connected.
 
 Each message has a kind and JSON data, in the form of server-sent events:
 
@@ -7,10 +7,10 @@ Each message has a kind and JSON data, in the form of server-sent events:
     alive     the time of the last answer, or why there is none
     events    what has happened on the nodes; the first message has all that is known
     figures   samples for the graphs, and the hottest records
-    scripts   how the event scripts of each node ended
+    scripts   the results of each node's event scripts
     fences    the answer of `fences.status`
     databases the answer of `databases.list_`
-    tasks     orders that are carried out, or were lately
+    tasks     running and recent actions
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ from ctdbpy.api.web import graphs, scripts
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import CtdbpyError
 
-#: How often to ask if no event has come before.
+#: Polling intervals. An event may trigger an earlier poll.
 _STATUS_S: Final = 1.0
 _FIGURES_S: Final = 1.0
 _SCRIPTS_S: Final = 5.0
 _STORAGE_S: Final = 10.0
-#: A page that has not read this many messages loses its connection. It connects again and gets all anew.
+#: A browser with this many unread messages is disconnected. It then reconnects and gets the full state.
 UNREAD_MAX: Final = 200
-#: Pages get this many of the newest events and samples when they connect.
+#: Browsers get this many of the newest events and samples when they connect.
 EVENTS_MAX: Final = 3000
 SAMPLES_MAX: Final = 300
 
@@ -51,17 +51,17 @@ def message(kind: str, data: object) -> bytes:
 
 
 class Live:
-    """Collects what pages show. `run` has to run while they are open."""
+    """Polls the cluster and broadcasts the results. `run` must be running while browsers are connected."""
 
     def __init__(self, operations: Operations) -> None:
         self._operations = operations
         self._viewers: set[asyncio.Queue[bytes | None]] = set()
         self._has_viewers = asyncio.Event()
         self._has_none = asyncio.Event()
-        #: Set by an event: the status, or what scripts say, may have changed.
+        #: Set by an event: the status, or script results, may have changed.
         self._news = asyncio.Event()
         self._news_for_scripts = asyncio.Event()
-        #: By kind: the last message, if it is complete without earlier ones.
+        #: The last message of each kind that is a full snapshot.
         self._last: dict[str, bytes] = {}
         self._events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
         self._unsent: list[dict[str, Any]] = []
@@ -71,7 +71,7 @@ class Live:
     # -- for the server ---------------------------------------------------------------------------------
 
     async def follow(self) -> AsyncIterator[bytes]:
-        """Messages for one page: first all that is known, then changes. Ends if the page does not read."""
+        """Yield the current state, then updates, for one browser. Stops if the browser falls behind."""
         queue: asyncio.Queue[bytes | None] = asyncio.Queue(UNREAD_MAX + 1)
         for known in (*self._last.values(), self._all_events(), self._all_samples()):
             queue.put_nowait(known)
@@ -88,7 +88,7 @@ class Live:
                 self._has_none.set()
 
     def tell(self, kind: str, data: object) -> None:
-        """Send a message to all pages, also to those that connect later."""
+        """Send a message to all browsers, including those that connect later."""
         told = self._last[kind] = message(kind, data)
         self._send(told)
 
@@ -98,7 +98,7 @@ class Live:
             queue.put_nowait(None)
 
     async def run(self) -> None:
-        """Ask while a page is open. Ends only when it is cancelled."""
+        """Poll whenever a browser is connected, until cancelled."""
         while True:
             await self._has_viewers.wait()
             await until_one_ends(
@@ -109,7 +109,7 @@ class Live:
                 self._watch_scripts(),
                 self._watch_storage(),
             )
-            # A page that connects later must not begin with old news.
+            # A browser that connects later must not get stale data.
             for kind in ("status", "alive", "scripts", "fences", "databases"):
                 self._last.pop(kind, None)
             self._status = None
@@ -141,7 +141,7 @@ class Live:
         """Ask for the status at every event, and at least every second."""
         while True:
             self._news.clear()
-            # An answer that was asked for before an event may be out of date. Do not wait for it.
+            # A query that started before an event may be stale, so abandon it.
             await until_one_ends(self._ask_status(), self._hear_news())
             if self._news.is_set():
                 self._news.clear()
@@ -154,7 +154,7 @@ class Live:
         await self._news.wait()
 
     async def _ask_status(self) -> None:
-        """Tell pages the status if it has changed, and in any case that there was an answer, or why not."""
+        """Publish the status if it changed. Always publish `alive`, with the error if the query failed."""
         now = {"at": moment(time.time_ns() // 1000)}
         try:
             status = await self._operations.call(cluster.status, settle_s=0.0)
@@ -178,7 +178,7 @@ class Live:
                 self._events.clear()
 
     def _take(self, event: Event) -> None:
-        """Add an event. Those that come at the same moment go out in one message."""
+        """Queue an event. Events of the same loop iteration are sent in one message."""
         self._news.set()
         self._news_for_scripts.set()
         if not self._unsent:
@@ -225,7 +225,7 @@ class Live:
 
     @staticmethod
     async def _try(asking: Coroutine[Any, Any, Any]) -> Any:
-        """The answer, None if there is none. `_watch_status` says why."""
+        """Await a query, and return None if it fails. `_watch_status` reports the error."""
         try:
             return await asking
         except CtdbpyError:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How the event scripts that watch the services ended on each node."""
+"""The results of the `monitor` event scripts on each node, for the web UI."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class NodeRun(Answer):
 
 @dataclass(frozen=True, slots=True)
 class NodeRuns(Answer):
-    """How the event scripts ended on each node. Nodes that do not answer, or have run none, are missing."""
+    """The script results of each node. Nodes that do not answer, or have run none, are missing."""
 
     runs: tuple[NodeRun, ...]
 

@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The HTTP server of the web page.
+"""The HTTP server of the web UI.
 
     GET  /         the page and its files, without a login: they say nothing about the cluster
     POST /login    begin a session with a token
     POST /logout   end it
-    GET  /live     the stream of changes (`web.live`)
+    GET  /live     live updates (`web.live`)
     POST /why      why a public address is where it is, and which nodes can serve it
     POST /node     why a node is in its state
-    POST /act      an order (`web.orders`)
+    POST /act      start an action (`web.actions`)
 
-All but the first two need a session. Bodies are JSON, so forms of other pages cannot send them.
+All but the first two need a session. Bodies are JSON, so cross-site forms cannot send them.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ log = logging.getLogger("ctdbpy.api")
 
 KEY_HEADER: Final = "X-Ctdbpy-Key"
 _BODY_MAX: Final = 16 * 1024
-#: A page that reads nothing for this long loses its connection. It opens a new one when it can.
+#: A browser that reads nothing for this long is disconnected. It reconnects by itself.
 READ_LIMIT_S: Final = 10.0
 _TYPES: Final = {
     "html": "text/html",
@@ -62,7 +62,7 @@ _HEADERS: Final = {
     "Cache-Control": "no-store",
 }
 
-#: Looks at a token: what it allows, and a function that says later whether it still does. None: not valid.
+#: Validates a token. Returns its user and a function that checks for revocation, or None if invalid.
 Check = Callable[[str], Awaitable[tuple[Grant, Callable[[], bool]] | None]]
 
 
@@ -77,7 +77,7 @@ def link_check(run: Path) -> Check:
 
 
 class PageServer:
-    """Serves the page on the sockets that `listen` gets, until the end of the `async with` block."""
+    """Serves the web UI on the sockets passed to `listen`, until the end of the `async with` block."""
 
     def __init__(self, operations: Operations, check: Check, *, name: str | None = None) -> None:
         self._operations = operations
@@ -85,8 +85,8 @@ class PageServer:
         self._sessions = Sessions()
         self._live = Live(operations)
         self._orders = Orders(operations, lambda tasks: self._live.tell("tasks", {"tasks": record_of(tasks)}))
-        # Cookies do not know ports. Pages of several nodes, each behind a port of localhost, need different
-        # names for them.
+        # Cookies are not scoped by port. Nodes that are tunneled to different ports of localhost therefore
+        # need different cookie names.
         self._cookie = f"ctdbpy-{hashlib.sha256((name or socket.gethostname()).encode()).hexdigest()[:8]}"
         self._files = dict(_files())
         self._runner = web.AppRunner(self._application(), access_log=None)
@@ -230,7 +230,7 @@ class PageServer:
 
 
 def _files() -> Mapping[str, tuple[str, bytes, str]]:
-    """By name: type, content and tag of each file of the page."""
+    """Load the static files: name -> (content type, body, ETag)."""
     found = {}
     for file in (resources.files("ctdbpy.api.web") / "static").iterdir():
         kind = _TYPES.get(file.name.rpartition(".")[2])
@@ -241,7 +241,7 @@ def _files() -> Mapping[str, tuple[str, bytes, str]]:
 
 
 def _is_encrypted(request: web.Request) -> bool:
-    """Whether the browser came over the network: `tls.Door` gives its end of the Unix socket a name."""
+    """Whether the browser came over the network: the TLS proxy gives its end of the Unix socket a name."""
     return request.transport is not None and bool(request.transport.get_extra_info("peername"))
 
 

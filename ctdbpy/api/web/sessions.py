@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Logins of browsers. No I/O: the server passes in the time and the tokens' grants.
+"""Browser sessions. No I/O: the server passes in the time and the authenticated user.
 
 A session has two secrets, and each request needs both. The cookie is hidden from scripts. The page keeps the
 key, and sends it in a header that other pages cannot set. Browsers send a cookie to every port of a host, so
@@ -18,13 +18,13 @@ from ctdbpy.admin.commands.table import Role
 
 #: A session ends after this time, however much it is used.
 SESSION_LIMIT_S: Final = 12 * 3600.0
-#: One more login ends the oldest session.
+#: Above this limit, a login evicts the oldest session.
 SESSIONS_MAX: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """What the bearer of a token may do. name: For logs and other people."""
+    """The name and role of a logged-in user."""
 
     name: str
     role: Role
@@ -32,7 +32,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """One browser that has logged in. is_valid: whether its grant still stands."""
+    """One browser that has logged in. is_valid: whether its token is still accepted."""
 
     grant: Grant
     until_s: float

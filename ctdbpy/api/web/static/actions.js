@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// What an administrator can order. Before something is taken away, the page asks what `ctdbctl` asks; the
-// questions come from the server. An order has an id, so it is carried out once, however often it is sent.
+// Administrative actions. Disruptive ones need the same confirmation as in `ctdbctl`; the server supplies the
+// text. Each request has an id, which makes retries idempotent.
 
-import { byId, clockOf, counted, h, milliseconds, moment, named, nodeName, now, show } from "./dom.js";
+import { byId, formatClock, pluralize, h, formatLatency, timeElement, withNodeNames, nodeName, now, show } from "./dom.js";
 import { mayAct } from "./cluster.js";
-import { LoggedOut, Refusal, ask } from "./session.js";
+import { LoggedOut, Refusal, post } from "./session.js";
 
 const BANS = [["5 minutes", 300], ["1 hour", 3600], ["1 day", 86400]];
 
-// An order stays on the page this long after it has ended.
+// A finished task stays visible for this long.
 const DONE_MS = 60_000;
 const FAILED_MS = 600_000;
 const SHOWN_MAX = 4;
 const TRIES = 4;
 
-let known = { actions: [], status: null, tasks: [] };
+let state = { actions: [], status: null, tasks: [] };
 
-// `status` is the newest status, `actions` what the server offers, `tasks` the orders that it knows.
-export function know(facts) {
-  known = { ...known, ...facts };
+// `status` is the newest status, `actions` what the server offers, `tasks` its running and recent actions.
+export function updateState(values) {
+  state = { ...state, ...values };
 }
 
-const nodeOf = (number) => known.status.nodes.find((node) => node.node === number);
-const actionOf = (name) => known.actions.find((action) => action.name === name);
+const nodeOf = (number) => state.status.nodes.find((node) => node.node === number);
+const actionOf = (name) => state.actions.find((action) => action.name === name);
 
 // -- the dialog ---------------------------------------------------------------------------------------
 
@@ -35,7 +35,7 @@ function dialog(title, body, buttons) {
 
 export function menu(number) {
   const node = nodeOf(number);
-  const offered = known.actions.filter((action) => action.is_for_nodes && isFitting(action.name, node));
+  const offered = state.actions.filter((action) => action.is_for_nodes && isApplicable(action.name, node));
   dialog(`${nodeName(node)}: what should happen?`, [
     h("ul", { class: "menu" }, offered.map((action) =>
       h("li", {},
@@ -44,7 +44,7 @@ export function menu(number) {
   ], []);
 }
 
-function isFitting(name, node) {
+function isApplicable(name, node) {
   if (node.state.includes("DISCONNECTED")) return name === "confirm-off";
   if (name === "confirm-off") return false;
   if (name === "shutdown") return true;
@@ -53,14 +53,14 @@ function isFitting(name, node) {
   return !/STOPPED|BANNED/.test(node.state);
 }
 
-// Carries out an action, after the question if it has one.
+// Runs an action, after a confirmation if it needs one.
 export function act(name, number) {
   const action = actionOf(name);
   const node = nodeOf(number);
   if (!action || !node) return;
   if (!action.question) {
     byId("ask").close();
-    order(name, { node: number });
+    submit(name, { node: number });
     return;
   }
   const question = action.question.replace(" for {seconds} s", "").replace("{node}", `node ${number}${node.name ? ` (${node.name})` : ""}`);
@@ -75,73 +75,73 @@ export function act(name, number) {
   ]);
 }
 
-export function actSurely(name, number) {
+export function runConfirmed(name, number) {
   const seconds = byId("seconds")?.value;
   const force = byId("force")?.checked;
   byId("ask").close();
-  order(name, { node: number, ...(seconds && { seconds: Number(seconds) }), ...(force && { force }) });
+  submit(name, { node: number, ...(seconds && { seconds: Number(seconds) }), ...(force && { force }) });
 }
 
 // An action for the whole cluster.
-export function askForAll(name) {
+export function confirmClusterAction(name) {
   const action = actionOf(name);
   dialog(action.title, [h("p", {}, action.about), name === "distribute" && h("p", { class: "note" }, "Clients of addresses that move connect again.")],
     [h("button", { type: "button", class: "main", "data-now": name }, action.title)]);
 }
 
-export function actForAll(name) {
+export function runClusterAction(name) {
   byId("ask").close();
-  order(name, {});
+  submit(name, {});
 }
 
-// Why a node is in its state, and what it says about itself.
-export async function aboutNode(number) {
+// Why a node is in its state, and what it reports about itself.
+export async function showNodeDetails(number) {
   const node = nodeOf(number);
-  let found;
+  let details;
   try {
-    found = await ask("node", { node: number });
+    details = await post("node", { node: number });
   } catch (error) {
     dialog(nodeName(node), [h("p", {}, error.message)], []);
     return;
   }
-  const { why, running } = found;
+  const { why, running } = details;
   const profile = node.profile ?? {};
-  const facts = [
+  const values = [
     ["Address", node.address],
     ["Link to it", why.link],
-    ["Runs since", running && moment(running.started_at)],
-    ["Last recovery", running?.last_recovery_at && [moment(running.last_recovery_at), ` in ${milliseconds(running.last_recovery_seconds)}`]],
+    ["Runs since", running && timeElement(running.started_at)],
+    ["Last recovery", running?.last_recovery_at && [timeElement(running.last_recovery_at), ` in ${formatLatency(running.last_recovery_seconds)}`]],
     ["Release", profile.version],
     ["Kernel", profile.kernel],
-    ["Watchdog", profile.watchdog && `resets it after ${milliseconds(profile.watchdog / 1000)}`],
+    ["Watchdog", profile.watchdog && `resets it after ${formatLatency(profile.watchdog / 1000)}`],
   ].filter(([, value]) => value);
   dialog(nodeName(node), [
     why.reasons.length
-      ? why.reasons.map((each) => h("p", {}, h("b", {}, each.what.toLowerCase()), " since ", moment(each.since_at), ": ", named(each.reason)))
+      ? why.reasons.map((each) => h("p", {}, h("b", {}, each.what.toLowerCase()), " since ", timeElement(each.since_at), ": ", withNodeNames(each.reason)))
       : h("p", {}, "Nothing is wrong with it."),
-    h("table", { class: "facts" }, h("tbody", {}, facts.map(([name, value]) => h("tr", {}, h("th", { scope: "row" }, name), h("td", {}, value))))),
+    h("table", { class: "facts" }, h("tbody", {}, values.map(([name, value]) => h("tr", {}, h("th", { scope: "row" }, name), h("td", {}, value))))),
   ], []);
 }
 
 // Why an address is where it is, and the nodes that could serve it.
 export async function about(address) {
-  let found;
+  let details;
   try {
-    found = await ask("why", { address });
+    details = await post("why", { address });
   } catch (error) {
     dialog(address, [h("p", {}, error.message)], []);
     return;
   }
-  const { why, hosts } = found;
+  const { why, hosts } = details;
   const others = hosts.map(nodeOf).filter((node) => node && node.node !== why.node);
   dialog(address, [
     h("p", {}, why.node === null ? "No node serves it" : `It is on ${nodeName(nodeOf(why.node) ?? why)}`,
-      why.decision ? [" since ", moment(why.decision.at)] : null, "."),
-    why.decision ? h("p", {}, h("b", {}, "Why: "), named(why.decision.reason)) : null,
-    why.hindrances ? h("p", {}, h("b", {}, "What hinders: "), named(why.hindrances)) : null,
-    why.repair ? h("p", {}, h("b", {}, "Repair: "), named(why.repair)) : null,
-    found.connections
-      ? h("p", {}, h("b", {}, `${counted(found.connections, "connection")}: `), found.clients.join(", "))
+      why.decision ? [" since ", timeElement(why.decision.at)] : null, "."),
+    why.decision ? h("p", {}, h("b", {}, "Why: "), withNodeNames(why.decision.reason)) : null,
+    why.hindrances ? h("p", {}, h("b", {}, "Blocked by: "), withNodeNames(why.hindrances)) : null,
+    why.repair ? h("p", {}, h("b", {}, "Repair: "), withNodeNames(why.repair)) : null,
+    details.connections
+      ? h("p", {}, h("b", {}, `${pluralize(details.connections, "connection")}: `), details.clients.join(", "))
       : null,
     mayAct()
       ? h("p", { class: "note" }, others.length
@@ -154,31 +154,31 @@ export async function about(address) {
 
 export function move(address, number) {
   byId("ask").close();
-  order("move", { address, node: number });
+  submit("move", { address, node: number });
 }
 
-// -- orders --------------------------------------------------------------------------------------------
+// -- requests --------------------------------------------------------------------------------------------
 
 let failed = [];
 
-async function order(action, facts) {
+async function submit(action, values) {
   const id = [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-  const body = { id, action, ...facts };
+  const body = { id, action, ...values };
   try {
     await send(body);
   } catch (error) {
-    const isClear = error instanceof Refusal || error instanceof LoggedOut;
-    const told = isClear ? error.message : "This node does not answer, so it is not known whether this has begun. Look at the cluster before you order it again.";
-    failed = [{ id, text: actionOf(action)?.title ?? "Move", state: "failed", progress: told, at: new Date(now()).toISOString() }, ...failed].slice(0, 5);
+    const wasRejected = error instanceof Refusal || error instanceof LoggedOut;
+    const message = wasRejected ? error.message : "This node does not answer, so it is not known whether this has begun. Look at the cluster before you retry.";
+    failed = [{ id, text: actionOf(action)?.title ?? "Move", state: "failed", progress: message, at: new Date(now()).toISOString() }, ...failed].slice(0, 5);
     showTasks();
   }
 }
 
-// If the connection breaks, the order may have arrived. It is sent again with its id, and still acts once.
+// If the connection breaks, the request may have arrived. A retry with the same id is safe.
 async function send(body) {
   for (let tries = 1; ; tries++) {
     try {
-      return await ask("act", body);
+      return await post("act", body);
     } catch (error) {
       if (error instanceof Refusal || error instanceof LoggedOut || tries === TRIES) throw error;
       await new Promise((done) => setTimeout(done, 300 * tries));
@@ -188,12 +188,12 @@ async function send(body) {
 
 export function showTasks() {
   const limits = { running: Infinity, done: DONE_MS, failed: FAILED_MS };
-  const shown = [...failed, ...known.tasks].filter((task) => now() - Date.parse(task.at) < limits[task.state]).slice(0, SHOWN_MAX);
+  const shown = [...failed, ...state.tasks].filter((task) => now() - Date.parse(task.at) < limits[task.state]).slice(0, SHOWN_MAX);
   show(byId("tasks"), shown.length
     ? h("ul", { class: "tasks" }, shown.map((task) =>
       h("li", { "data-key": task.id, class: task.state },
-        h("time", {}, clockOf(task.at)), " ", h("b", {}, named(task.text)), task.by ? h("small", {}, ` by ${task.by} `) : " ",
-        h("span", { role: task.state === "failed" ? "alert" : null }, named(task.progress.replace(/use --force (.*)/, "drain it again and choose 'Go on' $1"))),
+        h("time", {}, formatClock(task.at)), " ", h("b", {}, withNodeNames(task.text)), task.by ? h("small", {}, ` by ${task.by} `) : " ",
+        h("span", { role: task.state === "failed" ? "alert" : null }, withNodeNames(task.progress.replace(/use --force (.*)/, "drain it again and choose 'Go on' $1"))),
         task.state === "running" ? h("progress", { "aria-label": "running" }) : null)))
     : null);
 }

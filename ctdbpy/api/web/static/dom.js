@@ -4,17 +4,17 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 
-// An element. `facts` are attributes; those that are false, null or undefined are left out.
-export function h(tag, facts = {}, ...children) {
-  return fill(document.createElement(tag), facts, children);
+// Creates an element. Attributes that are false, null or undefined are omitted.
+export function h(tag, attributes = {}, ...children) {
+  return fill(document.createElement(tag), attributes, children);
 }
 
-export function svg(tag, facts = {}, ...children) {
-  return fill(document.createElementNS(SVG, tag), facts, children);
+export function svg(tag, attributes = {}, ...children) {
+  return fill(document.createElementNS(SVG, tag), attributes, children);
 }
 
-function fill(element, facts, children) {
-  for (const [name, value] of Object.entries(facts)) {
+function fill(element, attributes, children) {
+  for (const [name, value] of Object.entries(attributes)) {
     if (value !== false && value !== null && value !== undefined) {
       element.setAttribute(name, value === true ? "" : value);
     }
@@ -29,38 +29,38 @@ export function show(parent, ...children) {
   update(parent, children.flat(3).filter((child) => child instanceof Node));
 }
 
-function update(parent, wanted) {
-  const known = new Map();
+function update(parent, newChildren) {
+  const byKey = new Map();
   for (const child of parent.children) {
-    if (child.dataset.key) known.set(child.dataset.key, child);
+    if (child.dataset.key) byKey.set(child.dataset.key, child);
   }
-  let place = parent.firstChild;
-  for (const node of wanted) {
+  let cursor = parent.firstChild;
+  for (const node of newChildren) {
     const key = node.dataset?.key;
-    const old = key ? known.get(key) : place?.dataset?.key ? null : place;
+    const old = key ? byKey.get(key) : cursor?.dataset?.key ? null : cursor;
     if (!old || old.nodeName !== node.nodeName) {
-      parent.insertBefore(node, place);
+      parent.insertBefore(node, cursor);
       continue;
     }
-    if (old === place) place = place.nextSibling;
-    else parent.insertBefore(old, place);
+    if (old === cursor) cursor = cursor.nextSibling;
+    else parent.insertBefore(old, cursor);
     if (old.nodeType === Node.TEXT_NODE) {
       if (old.data !== node.data) old.data = node.data;
     } else {
-      updateFacts(old, node);
+      updateAttributes(old, node);
       update(old, [...node.childNodes]);
     }
   }
-  while (place) {
-    const next = place.nextSibling;
-    place.remove();
-    place = next;
+  while (cursor) {
+    const next = cursor.nextSibling;
+    cursor.remove();
+    cursor = next;
   }
 }
 
-function updateFacts(old, node) {
+function updateAttributes(old, node) {
   for (const { name } of [...old.attributes]) {
-    // The reader opens and closes details.
+    // The user opens and closes details.
     if (!node.hasAttribute(name) && name !== "open") old.removeAttribute(name);
   }
   for (const { name, value } of node.attributes) {
@@ -70,8 +70,8 @@ function updateFacts(old, node) {
 
 export const byId = (id) => document.getElementById(id);
 
-// A reason without the state at its beginning, if that stands before it already.
-export const reasonOf = (text) => named(text?.replace(/^(disabled|enabled|stopped|banned|unhealthy|disconnected): /, ""));
+// Strips the state prefix from a reason, for places that already show the state.
+export const formatReason = (text) => withNodeNames(text?.replace(/^(disabled|enabled|stopped|banned|unhealthy|disconnected): /, ""));
 
 // -- times ------------------------------------------------------------------------------------------
 
@@ -91,12 +91,12 @@ export const nodeName = (node) => (node.name ? node.name : `node ${node.node}`);
 
 let names = new Map();
 
-export function knowNames(nodes) {
+export function setNodeNames(nodes) {
   names = new Map(nodes.filter((node) => node.name).map((node) => [String(node.node), node.name]));
 }
 
-// A text of the daemon's with names: "node 1 is stopped" becomes "node n1 is stopped".
-export function named(text) {
+// Replaces node numbers with names: "node 1 is stopped" becomes "node n1 is stopped".
+export function withNodeNames(text) {
   const listed = text?.replace(/\b([Nn]odes )(\d+(?:(?:, | and )\d+)*)(?![-\d])/g, (whole, nodes, numbers) =>
     nodes + numbers.replace(/\d+/g, (number) => names.get(number) ?? number));
   return listed?.replace(/\b([Nn]ode )(\d+)\b(?: \(([^)]*)\))?/g, (whole, node, number, more) => {
@@ -105,7 +105,7 @@ export function named(text) {
   });
 }
 
-export function span(seconds) {
+export function formatDuration(seconds) {
   const whole = Math.max(0, Math.round(seconds));
   if (whole < 60) return `${whole} s`;
   if (whole < 3600) return `${Math.floor(whole / 60)} min`;
@@ -116,27 +116,27 @@ export function span(seconds) {
 const clock = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-digit", second: "2-digit" });
 const day = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short", hour: "2-digit", minute: "2-digit" });
 
-export const clockOf = (at) => clock.format(new Date(at));
+export const formatClock = (at) => clock.format(new Date(at));
 export const secondOf = (at) => Math.floor(Date.parse(at) / 1000);
 
 // The time of day; if it is not today, also the date, and no seconds.
-export function momentOf(at) {
+export function formatTime(at) {
   const date = new Date(at);
   const today = date.toDateString() === new Date(now()).toDateString();
   return today ? clock.format(date) : day.format(date);
 }
 
-export const moment = (at) => h("time", { datetime: at, title: at }, momentOf(at));
+export const timeElement = (at) => h("time", { datetime: at, title: at }, formatTime(at));
 
 const short = new Intl.NumberFormat("en-GB", { maximumSignificantDigits: 3, notation: "compact" });
 
 // A number that is quick to read: 1,234 is "1.23K".
-export const brief = (number) => (number === null || number === undefined ? "–" : short.format(number));
+export const formatCompact = (number) => (number === null || number === undefined ? "–" : short.format(number));
 
-export function milliseconds(seconds) {
+export function formatLatency(seconds) {
   if (seconds === null || seconds === undefined) return "–";
   const ms = seconds * 1000;
   return ms >= 1000 ? `${(ms / 1000).toPrecision(3)} s` : ms >= 0.1 || !ms ? `${+ms.toPrecision(2)} ms` : `${Math.round(ms * 1000)} µs`;
 }
 
-export const counted = (number, what, many = `${what}s`) => `${number} ${number === 1 ? what : many}`;
+export const pluralize = (number, what, many = `${what}s`) => `${number} ${number === 1 ? what : many}`;

@@ -2,7 +2,7 @@
 // What happened. Events that follow each other closely are one incident. It opens into a table with a column for
 // each node and a row for each second.
 
-import { byId, clockOf, counted, h, moment, named, nodeName, now, reasonOf, secondOf, show, span, svg } from "./dom.js";
+import { byId, formatClock, pluralize, h, timeElement, withNodeNames, nodeName, now, formatReason, secondOf, show, formatDuration, svg } from "./dom.js";
 
 // A pause this long ends an incident.
 const PAUSE_S = 5;
@@ -11,13 +11,13 @@ const RANGES = [["15 minutes", 900], ["1 hour", 3600], ["6 hours", 21600], ["1 d
 
 const EVENTS_MAX = 3000;
 
-// Events by node and number, because a node gives each number once; and the same in order of time.
+// Events keyed by reporting node and sequence number, and the same events sorted by time.
 let events = new Map();
 let inOrder = [];
-// Chosen by the reader; else the shortest range with the last problem in it.
+// Chosen by the user; else the shortest range with the last problem in it.
 let range_s = null;
 
-export function learn(found) {
+export function add(found) {
   for (const event of found) events.set(`${event.told_by} ${event.number}`, { ...event, ms: Date.parse(event.at) });
   inOrder = [...events.values()].sort((a, b) => a.ms - b.ms).slice(-EVENTS_MAX);
   if (events.size > 2 * EVENTS_MAX) events = new Map(inOrder.map((event) => [`${event.told_by} ${event.number}`, event]));
@@ -26,8 +26,8 @@ export function learn(found) {
 // A node that starts is unhealthy until its first check. That is no problem.
 const isStart = (event) => event.kind === "flags" && /^(the node has just started|its link is up)/.test(event.text);
 
-// How much an event says about what went wrong; the most serious one is the incident's title.
-function weight(event) {
+// The severity of an event. The most severe event gives an incident its title.
+function severity(event) {
   const isBad = event.state !== "OK";
   if (isStart(event)) return 3.5;
   switch (event.kind) {
@@ -43,14 +43,14 @@ function weight(event) {
   }
 }
 
-const levelOf = (weight) => (weight >= 6 ? "ERROR" : weight >= 4 ? "WARNING" : "OK");
+const levelOf = (severity) => (severity >= 6 ? "ERROR" : severity >= 4 ? "WARNING" : "OK");
 
-function wordsOf(event) {
-  if (event.kind !== "flags") return `${event.kind}: ${named(event.text)}`;
-  if (isStart(event)) return named(event.text);
+function describeEvent(event) {
+  if (event.kind !== "flags") return `${event.kind}: ${withNodeNames(event.text)}`;
+  if (isStart(event)) return withNodeNames(event.text);
   const flags = event.state.split("|");
   const words = event.state === "OK" ? "healthy" : flags.includes("DISCONNECTED") ? "disconnected" : event.state.toLowerCase().replaceAll("|", ", ");
-  return `${words}: ${reasonOf(event.text)}`;
+  return `${words}: ${formatReason(event.text)}`;
 }
 
 function incidents() {
@@ -65,8 +65,8 @@ function incidents() {
     last.events.push(event);
   }
   for (const each of found) {
-    each.worst = each.events.reduce((worst, event) => (weight(event) > weight(worst) ? event : worst));
-    each.level = levelOf(weight(each.worst));
+    each.worst = each.events.reduce((worst, event) => (severity(event) > severity(worst) ? event : worst));
+    each.level = levelOf(severity(each.worst));
   }
   return found.reverse().slice(0, INCIDENTS_MAX);
 }
@@ -75,42 +75,42 @@ export function showIncidents(nodes) {
   const found = incidents();
   showLanes(nodes, found);
   show(byId("incident-list"), found.length
-    ? found.map((incident) => incidentPart(incident, nodes))
+    ? found.map((incident) => renderIncident(incident, nodes))
     : h("p", { class: "note" }, "Nothing has happened since the daemons started."));
 }
 
-function incidentPart(incident, nodes) {
+function renderIncident(incident, nodes) {
   const names = new Map(nodes.map((node) => [node.node, nodeName(node)]));
   const name = (number) => names.get(number) ?? `node ${number}`;
-  const concerned = [...new Set(incident.events.map((event) => event.node))].filter((number) => names.has(number)).sort((a, b) => a - b);
+  const affected = [...new Set(incident.events.map((event) => event.node))].filter((number) => names.has(number)).sort((a, b) => a - b);
   const lasted = (incident.end - incident.begin) / 1000;
   return h("details", { "data-key": `incident ${incident.begin}`, id: `incident-${incident.begin}`, class: incident.level },
     h("summary", {},
-      moment(incident.worst.at), " ",
-      h("b", {}, name(incident.worst.node)), " ", wordsOf(incident.worst),
-      h("small", {}, ` ${counted(incident.events.length, "event")} on ${concerned.map(name).join(", ")} in ${lasted < 1 ? "1 s" : span(lasted)}`)),
+      timeElement(incident.worst.at), " ",
+      h("b", {}, name(incident.worst.node)), " ", describeEvent(incident.worst),
+      h("small", {}, ` ${pluralize(incident.events.length, "event")} on ${affected.map(name).join(", ")} in ${lasted < 1 ? "1 s" : formatDuration(lasted)}`)),
     h("div", { class: "wide", tabindex: "0", role: "group", "aria-label": "Second by second" },
       h("table", { class: "seconds" },
-        h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Time"), concerned.map((number) => h("th", { scope: "col" }, name(number))))),
-        h("tbody", {}, seconds(incident.events).map(([second, told]) =>
+        h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Time"), affected.map((number) => h("th", { scope: "col" }, name(number))))),
+        h("tbody", {}, seconds(incident.events).map(([second, group]) =>
           h("tr", { "data-key": `second ${second}` },
-            h("th", { scope: "row" }, clockOf(second * 1000)),
-            concerned.map((number) => h("td", { "data-title": name(number) }, told.filter((event) => event.node === number).map((event) =>
-              h("p", { class: levelOf(weight(event)), title: `${event.at}, says ${event.tellers.map(name).join(", ")}` },
-                h("small", {}, `.${String(event.ms % 1000).padStart(3, "0")} `), wordsOf(event)))))))))));
+            h("th", { scope: "row" }, formatClock(second * 1000)),
+            affected.map((number) => h("td", { "data-title": name(number) }, group.filter((event) => event.node === number).map((event) =>
+              h("p", { class: levelOf(severity(event)), title: `${event.at}, says ${event.reporters.map(name).join(", ")}` },
+                h("small", {}, `.${String(event.ms % 1000).padStart(3, "0")} `), describeEvent(event)))))))))));
 }
 
-// By second: its events. What several nodes say in the same words is there once, at the earliest time.
+// Groups events by second. Identical reports from several nodes are merged into the earliest.
 function seconds(found) {
-  const once = new Map();
+  const unique = new Map();
   for (const event of found) {
     const key = `${event.node} ${event.kind} ${event.state} ${event.text} ${Math.round(event.ms / 2000)}`;
-    const known = once.get(key);
-    if (known) known.tellers.push(event.told_by);
-    else once.set(key, { ...event, tellers: [event.told_by] });
+    const known = unique.get(key);
+    if (known) known.reporters.push(event.told_by);
+    else unique.set(key, { ...event, reporters: [event.told_by] });
   }
   const bySecond = new Map();
-  for (const event of once.values()) {
+  for (const event of unique.values()) {
     const second = secondOf(event.at);
     bySecond.set(second, [...(bySecond.get(second) ?? []), event]);
   }
@@ -130,7 +130,7 @@ function showLanes(nodes, found) {
   const x = (ms) => Math.max(0, ((ms - begin) / (end - begin)) * WIDTH);
   const lanes = nodes.map((node, lane) => {
     const changes = inOrder.filter((event) => event.node === node.node && event.kind === "flags");
-    const bars = changes.map((event, place) => ({ from: event.ms, to: changes[place + 1]?.ms ?? end, state: event.state, isStart: isStart(event), text: wordsOf(event) }));
+    const bars = changes.map((event, index) => ({ from: event.ms, to: changes[index + 1]?.ms ?? end, state: event.state, isStart: isStart(event), text: describeEvent(event) }));
     return h("li", { "data-key": `lane ${node.node}` },
       h("span", { class: "name" }, nodeName(node)),
       svg("svg", { viewBox: `0 0 ${WIDTH} ${LANE}`, preserveAspectRatio: "none", role: "img", "aria-label": `States of ${nodeName(node)}`, "data-lane": lane },
@@ -140,17 +140,17 @@ function showLanes(nodes, found) {
           return svg("rect", {
             class: isGood ? "OK" : bar.isStart ? "" : /DISCONNECTED|UNHEALTHY|BANNED/.test(bar.state) ? "ERROR" : "WARNING",
             x: x(bar.from).toFixed(1), width: Math.max(2, x(bar.to) - x(bar.from)).toFixed(1), y: isGood ? 7 : 0, height: isGood ? 4 : LANE,
-          }, svg("title", {}, `${clockOf(bar.from)} ${bar.text}`));
+          }, svg("title", {}, `${formatClock(bar.from)} ${bar.text}`));
         })));
   });
   show(byId("lanes"),
     h("p", { class: "range", "data-key": "range" },
       h("label", { for: "range" }, "The last "),
       h("select", { id: "range" }, RANGES.map(([words, value]) => h("option", { value, selected: value === chosen_s }, words))),
-      "; ", counted(found.filter((each) => each.end > begin && each.level !== "OK").length, "incident"), ` with a problem. Times are those of ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`),
+      "; ", pluralize(found.filter((each) => each.end > begin && each.level !== "OK").length, "incident"), ` with a problem. Times are those of ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`),
     h("ul", { class: "lanes", "data-key": "lanes" }, lanes,
       h("li", { class: "axis", "data-key": "axis", "aria-hidden": "true" }, h("span"),
-        h("span", {}, [0, 0.25, 0.5, 0.75, 1].map((part) => h("small", {}, clockOf(begin + part * (end - begin)).slice(0, 5)))))));
+        h("span", {}, [0, 0.25, 0.5, 0.75, 1].map((part) => h("small", {}, formatClock(begin + part * (end - begin)).slice(0, 5)))))));
 }
 
 export function setRange(value) {

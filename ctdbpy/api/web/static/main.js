@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Logs in, follows the server's messages, and passes what happens on the page to the modules.
+// Logs in, follows the server's messages, and dispatches user input to the modules.
 
 import * as actions from "./actions.js";
 import { showNodes, showVerdict } from "./cluster.js";
-import { byId, clockOf, knowNames, nodeName, setClock } from "./dom.js";
+import { byId, formatClock, setNodeNames, nodeName, setClock } from "./dom.js";
 import * as graphs from "./graphs.js";
 import * as incidents from "./incidents.js";
 import { showScripts } from "./scripts.js";
-import { follow, logIn, logOut, session, tokenOfLink } from "./session.js";
+import { follow, logIn, logOut, session, popLinkToken } from "./session.js";
 import { showDatabases, showFences } from "./storage.js";
 
 let status = null;
 let seenAt = null;
 let runs = [];
 let hot = [];
-let isDue = false;
+let isDrawScheduled = false;
 // By node: its last change of state, until there is a status that is newer. So a lost node is shown at once.
 const changes = new Map();
 
@@ -25,11 +25,11 @@ function withChanges(node) {
 
 // Draws once for all messages that arrive together.
 function draw() {
-  if (isDue) return;
-  isDue = true;
+  if (isDrawScheduled) return;
+  isDrawScheduled = true;
   // Not requestAnimationFrame: it pauses in a hidden tab, whose title has to show the verdict, too.
   setTimeout(() => {
-    isDue = false;
+    isDrawScheduled = false;
     if (!status) return;
     const shown = changes.size ? { ...status, nodes: status.nodes.map(withChanges) } : status;
     showVerdict(shown);
@@ -42,15 +42,15 @@ function draw() {
   });
 }
 
-const TAKE = {
+const HANDLERS = {
   hello(data) {
     Object.assign(session, data.session);
-    actions.know({ actions: data.actions });
+    actions.updateState({ actions: data.actions });
   },
   status(data) {
     status = data;
-    knowNames(status.nodes);
-    actions.know({ status });
+    setNodeNames(status.nodes);
+    actions.updateState({ status });
     // Another node may see the cluster differently, for example if a cable is pulled.
     const own = status.nodes.find((node) => node.this_node);
     byId("about").textContent = `as ${nodeName(own)} sees it · ${session.name} may ${session.role}`;
@@ -63,13 +63,13 @@ const TAKE = {
     if (!data.problem && document.body.classList.contains("stale")) state(true, "");
   },
   events(data) {
-    incidents.learn(data.events);
+    incidents.add(data.events);
     for (const event of data.events) {
       if (event.kind === "flags" && seenAt && event.at > seenAt) changes.set(event.node, event);
     }
   },
   figures(data) {
-    graphs.learn(data.samples);
+    graphs.add(data.samples);
     hot = data.hot_records ?? hot;
   },
   scripts(data) {
@@ -77,19 +77,19 @@ const TAKE = {
   },
   fences: showFences,
   databases: showDatabases,
-  tasks: (data) => actions.know({ tasks: data.tasks }),
+  tasks: (data) => actions.updateState({ tasks: data.tasks }),
 };
 
 function state(isLive, why) {
   const other = "The page tries again; 'ctdbctl page' on another node opens that node's view.";
-  const told = seenAt ? `What you see is from ${clockOf(seenAt)}. ${other} Reason: ${why}` : `${other} Reason: ${why}`;
+  const message = seenAt ? `What you see is from ${formatClock(seenAt)}. ${other} Reason: ${why}` : `${other} Reason: ${why}`;
   byId("stale").hidden = isLive;
-  byId("stale").textContent = isLive ? "" : told;
+  byId("stale").textContent = isLive ? "" : message;
   document.body.classList.toggle("stale", !isLive);
 }
 
 async function run() {
-  const token = tokenOfLink();
+  const token = popLinkToken();
   let why = "";
   if (token) why = await logIn(token).then(() => "", (error) => error.message);
   for (;;) {
@@ -97,7 +97,7 @@ async function run() {
       byId("login").hidden = true;
       byId("page").hidden = false;
       why = await follow((kind, data) => {
-        TAKE[kind]?.(data);
+        HANDLERS[kind]?.(data);
         draw();
       }, state);
     }
@@ -121,17 +121,17 @@ function nextLogin() {
   });
 }
 
-// -- what the reader does -----------------------------------------------------------------------------------
+// -- user input --------- -----------------------------------------------------------------------------------
 
 document.addEventListener("click", (event) => {
   const button = event.target.closest("button");
   if (!button) return;
   const { act, sure, menu, address, move, node, only, about, all, now } = button.dataset;
-  if (about) actions.aboutNode(Number(about));
-  else if (all) actions.askForAll(all);
-  else if (now) actions.actForAll(now);
+  if (about) actions.showNodeDetails(Number(about));
+  else if (all) actions.confirmClusterAction(all);
+  else if (now) actions.runClusterAction(now);
   else if (act) actions.act(act, Number(node));
-  else if (sure) actions.actSurely(sure, Number(node));
+  else if (sure) actions.runConfirmed(sure, Number(node));
   else if (menu) actions.menu(Number(menu));
   else if (address) actions.about(address);
   else if (move) actions.move(move, Number(node));
@@ -152,7 +152,7 @@ for (const kind of ["pointermove", "pointerleave"]) {
   byId("graphs").addEventListener(kind, (event) => {
     const plot = event.target.closest?.("svg");
     const box = plot?.getBoundingClientRect();
-    graphs.point(box && kind === "pointermove" ? (event.clientX - box.left) / box.width : null);
+    graphs.hoverAt(box && kind === "pointermove" ? (event.clientX - box.left) / box.width : null);
     draw();
   });
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// The event scripts that watch the services: how the last run ended on each node, and what they said.
+// The result and output of the last `monitor` event on each node.
 
-import { byId, h, moment, nodeName, show } from "./dom.js";
+import { byId, h, timeElement, nodeName, show } from "./dom.js";
 
 const MARKS = { OK: "✓", DISABLED: "–" };
 const levelOf = (status) => (status === "OK" ? "OK" : status === "DISABLED" ? "" : "ERROR");
@@ -26,7 +26,7 @@ export function showScripts(runs, nodes) {
               each ? `${MARKS[each.status] ?? "✕"} ${each.status}` : "",
               each && each.status !== "DISABLED" ? h("small", {}, ` ${each.seconds} s`) : null);
           })))),
-        h("tfoot", {}, h("tr", {}, h("th", { scope: "row" }, "Last run"), runs.map((run) => h("td", {}, run.scripts.length ? moment(run.scripts[0].began_at) : "–")))))),
+        h("tfoot", {}, h("tr", {}, h("th", { scope: "row" }, "Last run"), runs.map((run) => h("td", {}, run.scripts.length ? timeElement(run.scripts[0].began_at) : "–")))))),
     runs.flatMap((run) => run.scripts.filter((each) => each.output && each.status !== "DISABLED").map((each) =>
       h("details", { "data-key": `said ${run.node} ${each.script} ${each.status}`, class: levelOf(each.status), open: each.status !== "OK" },
         h("summary", {}, `${each.script} on ${nameOf(run)} said`),

@@ -17,34 +17,34 @@ export const session = { role: "view", name: "" };
 
 const headers = () => ({ "Content-Type": "application/json", "X-Ctdbpy-Key": localStorage.getItem(KEY) ?? "" });
 
-export async function ask(path, body) {
-  const answer = await fetch(path, { method: "POST", headers: headers(), body: JSON.stringify(body ?? {}) });
-  const data = await answer.json().catch(() => ({ error: `the answer is no JSON (${answer.status})` }));
-  if (answer.status === 401) throw new LoggedOut(data.error);
-  if (!answer.ok) throw new Refusal(data.error);
+export async function post(path, body) {
+  const response = await fetch(path, { method: "POST", headers: headers(), body: JSON.stringify(body ?? {}) });
+  const data = await response.json().catch(() => ({ error: `the answer is no JSON (${response.status})` }));
+  if (response.status === 401) throw new LoggedOut(data.error);
+  if (!response.ok) throw new Refusal(data.error);
   return data;
 }
 
 export async function logIn(token) {
-  const data = await ask("login", { token });
+  const data = await post("login", { token });
   localStorage.setItem(KEY, data.key);
 }
 
 export async function logOut() {
-  await ask("logout").catch(() => {});
+  await post("logout").catch(() => {});
   localStorage.removeItem(KEY);
 }
 
 // The token of a link: behind the #, so that it reaches neither logs nor other pages. It is removed at once.
-export function tokenOfLink() {
+export function popLinkToken() {
   const token = new URLSearchParams(location.hash.slice(1)).get("login");
   if (token) history.replaceState(null, "", location.pathname);
   return token;
 }
 
-// Calls `take(kind, data)` for each message, and `state(isLive, why)` when the connection comes and goes. While
+// Calls `onMessage(kind, data)` for each message, and `onConnection(isLive, why)` when the connection comes and goes. While
 // the page is hidden it has no connection. Returns when the session has ended, with the reason.
-export async function follow(take, state) {
+export async function follow(onMessage, onConnection) {
   for (let tries = 0; ; tries++) {
     await visible();
     const stop = new AbortController();
@@ -53,12 +53,12 @@ export async function follow(take, state) {
     try {
       await read(stop, (kind, data) => {
         if (kind === "status") tries = 0;
-        take(kind, data);
-      }, state);
-      state(false, "the connection has ended");
+        onMessage(kind, data);
+      }, onConnection);
+      onConnection(false, "the connection has ended");
     } catch (error) {
       if (error instanceof LoggedOut) return error.message;
-      if (!document.hidden) state(false, error.message);
+      if (!document.hidden) onConnection(false, error.message);
     } finally {
       document.removeEventListener("visibilitychange", hide);
     }
@@ -71,19 +71,19 @@ export async function follow(take, state) {
 function visible() {
   if (!document.hidden) return Promise.resolve();
   return new Promise((done) => {
-    const look = () => {
+    const check = () => {
       if (document.hidden) return;
-      document.removeEventListener("visibilitychange", look);
+      document.removeEventListener("visibilitychange", check);
       done();
     };
-    document.addEventListener("visibilitychange", look);
+    document.addEventListener("visibilitychange", check);
   });
 }
 
 // The server sends something at least every two seconds.
 const SILENCE_MS = 6000;
 
-async function read(stop, take, state) {
+async function read(stop, onMessage, onConnection) {
   let timer = 0;
   const wait = () => {
     clearTimeout(timer);
@@ -91,11 +91,11 @@ async function read(stop, take, state) {
   };
   try {
     wait();
-    const answer = await fetch("live", { headers: headers(), signal: stop.signal });
-    if (answer.status === 401) throw new LoggedOut((await answer.json()).error);
-    if (!answer.ok) throw new Error(`this node answers with ${answer.status}`);
-    state(true, "");
-    const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+    const response = await fetch("live", { headers: headers(), signal: stop.signal });
+    if (response.status === 401) throw new LoggedOut((await response.json()).error);
+    if (!response.ok) throw new Error(`this node answers with ${response.status}`);
+    onConnection(true, "");
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let text = "";
     for (;;) {
       const { done, value } = await reader.read();
@@ -104,8 +104,8 @@ async function read(stop, take, state) {
       const parts = (text + value).split("\n\n");
       text = parts.pop();
       for (const part of parts) {
-        const found = /^event: (\w+)\ndata: (.*)$/.exec(part);
-        if (found) take(found[1], JSON.parse(found[2]));
+        const match = /^event: (\w+)\ndata: (.*)$/.exec(part);
+        if (match) onMessage(match[1], JSON.parse(match[2]));
       }
     }
   } finally {
