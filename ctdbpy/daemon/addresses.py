@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Public addresses of this host: sends effects to the address helper and turns its answers into inputs.
+"""Manages this host's public addresses: sends effects to the address helper, and turns replies into inputs.
 
-The daemon's loop never waits for the kernel here. When the helper ends, the daemon starts another one and
-tells it which addresses the host has. When the daemon ends, for any reason, the helper removes them.
+The daemon's loop never waits for the kernel here. If the helper exits, the daemon restarts it and sends it
+the list of held addresses. If the daemon exits for any reason, the helper removes the addresses.
 """
 
 from __future__ import annotations
@@ -46,16 +46,16 @@ Effect = effects.AddressEffect
 
 
 class Addresses(Protocol):
-    """Carries out the effects that are about addresses."""
+    """Executes the core's address effects."""
 
     def start(self) -> None:
-        """Begin to report the host's interfaces and addresses."""
+        """Start to report the host's interfaces and addresses."""
 
     def stop(self) -> None:
         """Stop, and remove all public addresses from the host."""
 
     def carry_out(self, effect: Effect) -> None:
-        """Begin an operation; an `AddressDone` reports its end."""
+        """Start an operation; an `AddressDone` reports its result."""
 
     def want_lease(self, wanted: bool, grace_us: int) -> None:
         """Hold addresses only while this node has a lease. The guard writes the lease to shared memory."""
@@ -86,12 +86,12 @@ class AddressHelper:
         self._restarts = Restarts(self.start)
         self._received = b""
         self._lease = "lease -"
-        #: Addresses that the helper has put and not removed, with their interfaces.
+        #: Addresses that the helper has added and not removed, with their interfaces.
         self._held: dict[str, str] = {}
         self._is_silent = False
         #: Processes that are to be paused, and those that the last helper had paused when it ended.
         self._paused = self._left_paused = effects.PausePrograms(())
-        #: Operations without an answer yet, oldest first, each with the time at which it counts as failed.
+        #: Pending operations, oldest first, each with its deadline.
         self._deeds: dict[int, tuple[_Deed, float]] = {}
         self._overdue: asyncio.TimerHandle | None = None
 
@@ -148,7 +148,7 @@ class AddressHelper:
             self._watch_deeds()
         self._send(_line_of(effect))
 
-    # -- deeds --------------------------------------------------------------------------------
+    # -- operations ---------------------------------------------------------------------------
 
     def _watch_deeds(self) -> None:
         if self._overdue is None and self._deeds:
@@ -199,7 +199,7 @@ class AddressHelper:
     # -- the process ----------------------------------------------------------------------------
 
     def _ended(self, reason: str) -> None:
-        """Start the helper again, the first time at once: without it, nothing removes the addresses."""
+        """Restart the helper, the first time immediately: without it, nothing removes the addresses."""
         self._close()
         self._left_paused = self._paused
         wait_s = self._restarts.ended()
@@ -207,12 +207,12 @@ class AddressHelper:
 
     def _close(self) -> None:
         if self._process is not None:
-            # It removes the addresses, and ends.
+            # The helper removes the addresses and exits.
             self._process.close(kill=False)
             self._process = None
 
     def _send(self, line: str) -> None:
-        # Without a process nothing is lost: `start` tells the next one everything that is still valid.
+        # Dropping the line is safe: `start` sends the full state to the next helper.
         if self._process is not None:
             self._process.send(os.fsencode(f"{line}\n"))
 

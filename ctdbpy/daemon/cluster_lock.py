@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The helper processes that take, hold and check the cluster lock for the daemon.
 
-If the lock is a file, the helper is our own (`daemon.helpers.lock_helper`). One is started in advance, because starting
-a process takes longer than locking. If the lock is `!PROGRAM ARGUMENTS`, the helper is that program, run
-without a shell. It writes one character to its standard output (0 held, 1 held by another node, 2 timeout, 3
-error) and holds the lock until it ends. It gets SIGTERM when it has to release the lock, and when the daemon
-dies. Its standard error goes to the log.
+If the lock is a file, the helper is our own (`daemon.helpers.lock_helper`). One is started in advance,
+because starting a process takes longer than locking. If the lock is `!PROGRAM ARGUMENTS`, the helper is that
+program, run without a shell. It writes one character to its standard output (0 held, 1 held by another node,
+2 timeout, 3 error) and holds the lock until it ends. It gets SIGTERM when it has to release the lock, and
+when the daemon dies. Its standard error goes to the log.
 
 Source: docs/reference 2, 7.11.
 """
@@ -34,12 +34,12 @@ STALL_S_MIN: Final = 1.5
 PING_INTERVAL_S: Final = 0.5
 #: Delay before the next spare helper is started, so that this does not slow down an election or a recovery.
 START_DELAY_S: Final = 1.0
-#: How long a program may take to release the lock before it is killed. If it is killed before it has released
-#: its lease, no node can lead until the lease has run out, which takes 9 s with etcd and 10 s with Ceph.
+#: How long an external helper may take to release the lock before it is killed. If it is killed too early, no
+#: node can lead until its lease expires: 9 s with etcd, 10 s with Ceph.
 LEASE_S: Final = 10.0
-#: How long an attempt waits for an earlier file helper to end, because that may still hold the lock.
+#: How long an attempt waits for the previous file helper to exit, which may still hold the lock.
 ENDING_S: Final = 2.0
-#: The same for a program.
+#: The same for an external helper.
 PROGRAM_ENDING_S: Final = 8.0
 #: A process that hangs in the kernel cannot be killed. With this many of them, no more helpers are started.
 HANGING_MAX: Final = 4
@@ -111,7 +111,7 @@ class _Program(_Helper):
 
 
 class ClusterLocks:
-    """Carries out TakeLock and DropLock. Calls `step` with the results as inputs.
+    """Executes TakeLock and DropLock. Calls `step` with the results as inputs.
 
     hang_s: a held lock counts as lost if its file system does not answer for this long.
     slow_s: after this time it is reported as stalled.
@@ -136,7 +136,7 @@ class ClusterLocks:
         self._log = log
         self._spawn = spawn
         self._hang_s = hang_s
-        #: For the helper: HANG and STALL.
+        #: The HANG and STALL arguments of the helper's protocol.
         self._limits = (hang_s, stall_s)
         self._slow_s = slow_s
         self._lease_s = lease_s
@@ -153,7 +153,7 @@ class ClusterLocks:
             self._start_idle()
 
     def stop(self) -> None:
-        """Release the lock and end all helpers. `Children.end_all` waits for their end."""
+        """Release the lock and terminate all helpers. `Children.terminate_all` waits for them."""
         self._is_stopped = True
         for timer in self._timers.values():
             timer.cancel()
@@ -169,12 +169,12 @@ class ClusterLocks:
         self._limits = (self._hang_s + link_allowance_s(tunables["PauseTolerance"]), stall_s)
 
     def take(self, wanted: TakeLock) -> None:
-        """Begin to take or check the lock. `LockAnswered` follows, unless `drop` comes first."""
+        """Start to acquire or test the lock. `LockAnswered` follows, unless `release` comes first."""
         if self._is_stopped:
             return
         if any(helper.may_hold for helper in self._ending) and (self._is_file or not wanted.only_look):
-            # An earlier helper of this node may still hold the lock: wait until it has ended. A check would
-            # take it for another node.
+            # An earlier helper of this node may still hold the lock, so wait until it has exited. A test of
+            # the lock would mistake it for another node.
             self._waiting = wanted
             self._later("ending", ENDING_S if self._is_file else PROGRAM_ENDING_S, self._waited_enough)
             return
@@ -195,7 +195,7 @@ class ClusterLocks:
             helper.process.send(f"write {wanted.generation}\n".encode())
 
     def drop(self, attempt: int) -> None:
-        """Release the lock, or end an attempt. No further input reports on this attempt."""
+        """Release the lock, or cancel an attempt. No further input reports on this attempt."""
         if self._waiting is not None and self._waiting.attempt == attempt:
             self._waiting = None
         helper = self._working.pop(attempt, None)
@@ -203,8 +203,8 @@ class ClusterLocks:
             self._end(helper)
 
     async def _order(self, helper: _FileHelper, wanted: TakeLock) -> None:
-        """Find out on which file system the lock file lies, then have the helper take or check the lock."""
-        # The core ends an attempt that takes too long. A guess could take a local disk for a shared one.
+        """Find the lock file's file system, then have the helper acquire or test the lock."""
+        # No timeout here, because the core has one. A guess could mistake a local disk for a shared one.
         mount = await asyncio.to_thread(own_disk, self._lock)
         if self._working.get(wanted.attempt) is helper:
             helper.disk = str(mount or "")
@@ -212,7 +212,7 @@ class ClusterLocks:
             verb = "look" if wanted.only_look else f"take {self._slow_s:g} {hang_s:g} {stall_s:g}"
             helper.process.send(os.fsencode(f"{verb} {self._lock}\n"))
 
-    # -- which process ---------------------------------------------------------------------
+    # -- starting helpers ------------------------------------------------------------------
 
     @property
     def _is_file(self) -> bool:
@@ -271,7 +271,7 @@ class ClusterLocks:
         self._spawn(f"watch lock helper {child.pid}", self._watch(helper))
         return helper
 
-    # -- what the processes answer ---------------------------------------------------------
+    # -- replies from the helpers ---------------------------------------------------------
 
     def _gone(self, helper: _FileHelper, _reason: str) -> None:
         self._ended(helper, f"its helper (process {helper.child.pid}) has ended")
@@ -310,7 +310,7 @@ class ClusterLocks:
             self._answered(helper, outcome, text or helper.last_line)
 
     async def _watch(self, helper: _Program) -> None:
-        """Notice the program's end. Its output does not show it if a child of the program keeps that open."""
+        """Wait for the helper to exit. Its stdout gives no EOF while one of its children keeps it open."""
         await helper.child.wait()
         if not helper.is_ending:
             self._read_output(helper)
@@ -354,7 +354,7 @@ class ClusterLocks:
         self._step(LockAnswered(wanted.attempt, outcome, text, helper.disk, value))
 
     def _put_back(self, helper: _Helper) -> None:
-        """The attempt is over. Keep a file helper as the spare one; end any other process."""
+        """After an attempt, keep a file helper as the spare; terminate any other helper."""
         if isinstance(helper, _FileHelper) and self._idle is None:
             helper.wanted = None
             self._idle = helper
@@ -362,7 +362,7 @@ class ClusterLocks:
             self._end(helper)
 
     def _ended(self, helper: _Helper, reason: str) -> None:
-        """Report that the process has ended, or that it has lost the lock."""
+        """Report that the process has exited, or that it has lost the lock."""
         wanted = helper.wanted
         if helper is self._idle:
             self._idle = None
@@ -378,7 +378,7 @@ class ClusterLocks:
         else:
             self._step(LockAnswered(wanted.attempt, LockOutcome.ERROR, reason))
 
-    # -- keeping and ending --------------------------------------------------------------------
+    # -- pings and termination -----------------------------------------------------------------
 
     def _ping(self) -> None:
         """Show the lock's holder that the daemon's loop is running."""

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The guard process as the daemon sees it: starts it, talks to it, and starts it again when it ends.
+"""The daemon's interface to the guard, the helper process that exchanges heartbeats and renews the lease.
 
-Without a guard, the lease that it wrote last runs out, and other nodes stop hearing this one. That is the
-same as a broken network, and the same rules apply.
+A guard that exits is restarted. Meanwhile the lease expires, and other nodes get no heartbeats from this one.
+That is equivalent to a network failure, and the same rules apply.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ from ctdbpy.wire.cluster_keys import ClusterKey
 
 log = logging.getLogger("ctdbpy.daemon")
 
-#: The guard notes the time ten times a second. If it has not done so for this many seconds, it hangs.
+#: The guard writes a timestamp ten times a second. After this many seconds without one, it counts as hung.
 HANGS_S: Final = 5
 #: The first guard has this long to start: a host that boots may be slow to read Python from its disk.
 STARTS_S: Final = 60
 #: `when_running` waits this long for the first guard.
 AWAITED_S: Final = 2.0
-#: Where the guard notes that time, on the page that it shares with the daemon.
+#: The position of that timestamp in the page that guard and daemon share.
 _LOOKED: Final = struct.Struct("<16xq")
 #: Lower limits for the tunables. Below them, ordinary network delays would look like failed nodes.
 INTERVAL_MS_MIN: Final = 10
@@ -86,14 +86,14 @@ class Guard:
         self._process: HelperProcess | None = None
         self._restarts = Restarts(self._start)
         self._received = bytearray()
-        #: True if an order was dropped because the guard was slow to read: all have to be sent anew.
+        #: True if an update was dropped because the guard reads slowly. The full state has to be resent.
         self._is_behind = False
         self._look: asyncio.TimerHandle | None = None
         self._check: asyncio.TimerHandle | None = None
-        #: The last time that the guard noted, and for how many seconds it has stayed the same.
+        #: The guard's last timestamp, and for how many seconds it has not changed.
         self._looked_us = 0
         self._hung_s = 0
-        #: What waits for the first guard; None when the wait is over.
+        #: Callbacks that wait for the first guard; None once they have run.
         self._awaiting: list[Callable[[], None]] | None = []
         self._awaited: asyncio.TimerHandle | None = None
         self._lease = LeaseWatch(lambda: poller.has_lease, self._later, self._tell_lease)
@@ -119,7 +119,7 @@ class Guard:
         self._awaited = self._loop.call_later(AWAITED_S, self._end_wait)
 
     def when_running(self, act: Callable[[], None]) -> None:
-        """Call `act` as soon as the first guard has spoken, or has had its time for that."""
+        """Call `callback` after the first message from the guard, or after READY_WAIT_S."""
         if self._awaiting is None:
             act()
         else:
@@ -131,7 +131,7 @@ class Guard:
             act()
 
     def stop(self) -> None:
-        """Close the socket. The guard then tells the other nodes that this daemon has ended, and ends."""
+        """Close the socket. The guard then announces the shutdown to the other nodes, and exits."""
         for timer in (self._look, self._check, self._awaited):
             if timer is not None:
                 timer.cancel()
@@ -139,7 +139,7 @@ class Guard:
         self._restarts.stop()
         self._close()
         if self._watchdog_fd >= 0:
-            # The guard disarms the device, which works when it alone has it.
+            # The guard disarms the device, which works only if no other process has it open.
             os.close(self._watchdog_fd)
             self._watchdog_fd = -1
         if self.memory_fd >= 0:
@@ -198,7 +198,7 @@ class Guard:
     # -- from the guard to the daemon --------------------------------------------------------
 
     def expired(self) -> None:
-        """The engine has found that the lease ran out. It has served nothing since."""
+        """The engine has found that the lease expired. It has served nothing since."""
         self._lease.expired()
 
     def _later(self, seconds: float, act: Callable[[], None]) -> None:
@@ -254,7 +254,7 @@ class Guard:
     def _start(self) -> None:
         self._restarts.started()
         self._process = process = HelperProcess(self._children, "ctdbpy.daemon.helpers.guard")
-        # On a busy host, an ordinary process takes long to start, and this node is not heard meanwhile.
+        # On a busy host a process with normal priority starts slowly, and no heartbeats are sent meanwhile.
         with suppress(OSError):
             os.setpriority(os.PRIO_PROCESS, process.pid, os.getpriority(os.PRIO_PROCESS, 0))
         self._received.clear()
@@ -271,17 +271,17 @@ class Guard:
         self._send(self._keys + self._peers() + self._limits_order() + heard + self._tell())
 
     def _ended(self, reason: str) -> None:
-        """Start the guard again, the first time at once."""
+        """Restart the guard, the first time immediately."""
         self._close(kill=True)
         wait_s = self._restarts.ended()
         log.error(
-            "the guard has ended (%s): other nodes do not hear this one; restarting it in %g s",
+            "the guard has ended (%s): other nodes get no heartbeats; restarting it in %g s",
             reason,
             wait_s,
         )
 
     def _check_again(self) -> None:
-        """End a guard that hangs. Counts its own calls, because the whole host may have been paused."""
+        """Kill a hung guard. Counts calls instead of time, because the whole host may have been paused."""
         self._check = self._loop.call_later(1.0, self._check_again)
         (looked_us,) = _LOOKED.unpack_from(self._page)
         self._hung_s = self._hung_s + 1 if looked_us == self._looked_us else 0

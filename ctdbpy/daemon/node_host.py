@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Carries out what the core asks of this host: links, workers, event scripts, addresses, files, locks.
+"""Executes what the core asks of this host: links, workers, event scripts, addresses, files, locks.
 
 `core.dispatch` calls a method for each effect. Results go to `step` as inputs.
 """
@@ -106,7 +106,7 @@ class NodeHost:
         self.guard.use_keys(keys, only_signed=self.links.is_security_required)
 
     def use_link_security(self, setting: LinkSecurity) -> None:
-        """Change whether plain links and unsigned heartbeats count. Call this on the loop, at any time."""
+        """Change whether unencrypted links and unsigned heartbeats are accepted. Call this on the loop."""
         self.links.set_security(setting)
         self.guard.use_keys(self._cluster_keys, only_signed=self.links.is_security_required)
 
@@ -131,7 +131,7 @@ class NodeHost:
         self.links.start()
 
     def disconnect(self, effect: effects.Disconnect) -> None:
-        """End the link to a node."""
+        """Close the link to a node."""
         drop = partial(self.links.drop, forget=effect.forget, refused_s=effect.refused_s)
         self.guard.when_running(partial(drop, effect.pnn, effect.reason))
         if effect.forget:
@@ -143,7 +143,7 @@ class NodeHost:
         self.disk.tell(still=effect.still)
 
     def take_lock(self, effect: effects.TakeLock) -> None:
-        """Try for the cluster lock."""
+        """Try to acquire the cluster lock."""
         self.cluster_locks.take(effect)
 
     def write_lock_value(self, effect: effects.WriteLockValue) -> None:
@@ -151,15 +151,15 @@ class NodeHost:
         self.cluster_locks.write_value(effect)
 
     def drop_lock(self, attempt: int) -> None:
-        """Release the cluster lock, or stop trying for it."""
+        """Release the cluster lock, or cancel the attempt."""
         self.cluster_locks.drop(attempt)
 
     def fence(self, effect: effects.Fence) -> None:
-        """Switch a lost node off."""
+        """Fence a lost node."""
         self.fences.fence(effect)
 
     def stop_fence(self, pnn: int) -> None:
-        """Give up fencing a node."""
+        """Cancel the fencing of a node."""
         self.fences.stop(pnn)
 
     def check_fence(self, effect: effects.CheckFence) -> None:
@@ -167,7 +167,7 @@ class NodeHost:
         self.fences.check(effect)
 
     def disconnect_storage(self, effect: effects.DisconnectStorage) -> None:
-        """Have this host's clients of the file system go on without a lost node."""
+        """Have this host's clients of the file system continue without a lost node."""
         self.storage.disconnect(effect)
 
     def release_node(self, effect: effects.ReleaseNode) -> None:
@@ -175,7 +175,7 @@ class NodeHost:
         self.storage.release(effect)
 
     def probe_storage(self) -> None:
-        """Try this host's mounts."""
+        """Probe this host's mounts."""
         self.storage.probe()
 
     # -- databases ------------------------------------------------------------------------------
@@ -193,7 +193,7 @@ class NodeHost:
         self.workers.hold_job(job_id, held=held)
 
     def set_health(self, name: str, reason: str) -> None:
-        """Note on disk whether a database is healthy."""
+        """Record on disk whether a database is healthy."""
         try:
             if reason:
                 self.health.set_unhealthy(name, reason)
@@ -207,7 +207,7 @@ class NodeHost:
     def run_event(self, effect: effects.RunEvent) -> None:
         """Run the scripts of an event."""
 
-        def ended(outcome: Outcome) -> None:
+        def on_done(outcome: Outcome) -> None:
             self._event_runs.pop(effect.event_id, None)
             if outcome.status == errno.ENOENT:
                 # Without a directory of scripts there is nothing to run, so nothing has failed.
@@ -218,12 +218,12 @@ class NodeHost:
                 )
             )
 
-        run = self.events.run(Order(effect.name, effect.args, effect.timeout_s), ended)
+        run = self.events.run(Order(effect.name, effect.args, effect.timeout_s), on_done)
         if run.outcome is None:
             self._event_runs[effect.event_id] = run
 
     def stop_event(self, event_id: int) -> None:
-        """End an event's scripts."""
+        """Cancel an event's scripts."""
         if (run := self._event_runs.get(event_id)) is not None:
             self.events.stop(run)
 
@@ -232,7 +232,7 @@ class NodeHost:
         self.events.notify(event, dict(facts))
 
     def change_addresses(self, effect: effects.AddressEffect) -> None:
-        """Have the helper process put, remove or announce an address, or end connections to it."""
+        """Have the address helper add, remove or announce an address, or kill its connections."""
         self.addresses.carry_out(effect)
 
     def tell_service_manager(self, text: str, *, ready: bool) -> None:
@@ -244,7 +244,7 @@ class NodeHost:
             self.notifier.status(text)
 
     def exit(self, effect: effects.Exit) -> None:
-        """End the daemon."""
+        """Stop the daemon."""
         if not self.exited.done():
             self.exited.set_result(effect)
 
@@ -253,7 +253,7 @@ class NodeHost:
     def read_file(
         self, effect: effects.ReadNodes | effects.ReadPublicAddresses | effects.ReadHomeNodes
     ) -> None:
-        """Read in a thread: a file may lie on a slow disk, and the nodes may come from a program."""
+        """Read in a thread: a file may be on a slow disk, and the nodes may come from a program."""
         match effect:
             case effects.ReadNodes(read_id, is_reload):
                 self.spawn(f"read nodes {read_id}", self._read_nodes(read_id, is_reload=is_reload))
@@ -263,8 +263,8 @@ class NodeHost:
                 self.spawn(f"read home nodes {read_id}", self._read_home_nodes(read_id))
 
     def keep_agreement(self, keep_id: int, text: str) -> None:
-        """Write the nodes' agreement on the quorum to disk."""
-        self.spawn(f"keep agreement {keep_id}", self._keep_agreement(keep_id, text))
+        """Write the quorum configuration to disk."""
+        self.spawn(f"store quorum config {keep_id}", self._keep_agreement(keep_id, text))
 
     def keep_history(self, effect: effects.KeepHistory) -> None:
         """Write the histories of the persistent databases to disk."""
@@ -287,7 +287,7 @@ class NodeHost:
 
     def look_at_configuration(self, effect: effects.LookAtConfiguration) -> None:
         """Check or store a configuration."""
-        self.spawn(f"look at the configuration {effect.look_id}", self._look(effect))
+        self.spawn(f"inspect the configuration {effect.look_id}", self._look(effect))
 
     def look_at_scripts(self, look_id: int, event: str) -> None:
         """Report how an event's scripts ended. Other nodes may ask, so long output is cut."""

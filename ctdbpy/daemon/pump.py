@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The pump: turns what happens on this host into inputs of the core, and carries out the core's effects.
+"""The pump: turns what happens on this host into inputs of the core, and executes the core's effects.
 
 There is one thread with one loop. The record engine serves records inside `select`, so only controls,
-messages for the core, ends of connections and answers of child processes arrive here.
+messages for the core, disconnects and answers of child processes arrive here.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class Pump:
         self._is_stepping = False
 
     def start(self, upcalls_fd: int) -> None:
-        """Begin to serve."""
+        """Start to serve."""
         self._loop.add_reader(upcalls_fd, self.take_upcalls)
         self._loop.add_reader(self._listener.fileno(), self._accept)
         self._waiters.start()
@@ -95,10 +95,10 @@ class Pump:
     # -- inputs ---------------------------------------------------------------------
 
     def step(self, happened: inputs.Input) -> None:
-        """Give the core one input, and carry out the effects that it returns.
+        """Give the core one input, and execute the effects that it returns.
 
         An effect can cause another input at once, for example if a link breaks while it is written to. That
-        input waits until the effects before it are carried out.
+        input waits until the effects before it are executed.
         """
         self._pending.append(happened)
         if self._is_stepping:
@@ -114,7 +114,7 @@ class Pump:
         self._set_timer()
 
     def _look_at_clock(self) -> None:
-        """Tell the core if the host's clock was set: it writes times that people read."""
+        """Notify the core if the wall clock has jumped, because it reports wall-clock times."""
         offset_s = time.time() - self._loop.time()
         if abs(offset_s - self._wall_offset_s) > CLOCK_SET_S:
             self._wall_offset_s = offset_s

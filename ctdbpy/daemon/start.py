@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Starts and ends the daemon: files, locks, sockets and priority first, then the loop.
+"""Starts and stops the daemon: files, locks, sockets and priority first, then the loop.
 
 Anything that can prevent a start is found before clients are accepted, and reported in one line that says
 what to do. Exit codes: 0 ended on request, 1 cannot start, 2 usage, 10 socket in use, 11 pid file in use (10
@@ -91,7 +91,7 @@ from ctdbpy.wire.timeouts import LOCK_KEPT_S, pause_allowance_s, watchdog_timeou
 
 log = logging.getLogger("ctdbpy.daemon")
 
-#: New objects until Python searches for garbage. A recovery makes thousands that all stay in use.
+#: Allocations between garbage collections. A recovery creates thousands of objects that all stay in use.
 _COLLECT_AFTER: Final = 10_000
 
 EXIT_CANNOT_START: Final = 1
@@ -99,13 +99,13 @@ EXIT_SOCKET: Final = 10
 EXIT_PIDFILE: Final = 11
 EXIT_DEFECT: Final = 70
 
-#: While the daemon starts or ends, and its loop turns, it asks the service manager for this much more time.
+#: During startup and shutdown, the daemon keeps extending the service manager's timeout by this much.
 EXTENSION_S: Final = 30.0
 
-#: Some systems set no limit. No node has this many clients.
+#: Caps RLIMIT_NOFILE, which is unlimited on some systems. No node has this many clients.
 FILES_MAX: Final = 1 << 18
 
-#: The version that other nodes are told. Upstream's daemons end if its minor number differs from theirs.
+#: The version that is sent to other nodes. Upstream's daemons exit if its minor number differs from theirs.
 SAMBA_VERSION: Final = (4, 17)
 
 
@@ -130,7 +130,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 def run(
     *, is_interactive: bool, log_level: int | None = None, on_started: Callable[[], None] | None = None
 ) -> int:
-    """Run the daemon to its end; returns its exit code.
+    """Run the daemon to completion; returns its exit code.
 
     `log_level` replaces the configured one. `on_started` is called when nothing can prevent the start any
     more, before clients are served.
@@ -228,7 +228,7 @@ def _run(
     records.set_spin = poller.set_spin
     stack.callback(poller.close)
     selector = EngineSelector(poller)
-    # Modules stay for ever. Without this, every full collection would stop the loop to search them.
+    # Modules stay forever. Without this, every full collection would stop the loop to search them.
     gc.freeze()
     gc.set_threshold(_COLLECT_AFTER)
     gc.enable()
@@ -249,7 +249,7 @@ def _run(
 
 @dataclass(frozen=True, slots=True)
 class _Sockets:
-    """The listening sockets for programs, for clients that run events, and for other nodes."""
+    """The listening sockets for clients, for the event protocol, and for other nodes."""
 
     clients: ListeningSocket
     events: ListeningSocket
@@ -271,7 +271,7 @@ class _Start:
         selector: EngineSelector,
         sockets: _Sockets,
     ) -> effects.Exit:
-        """Build the node and its pump, and run until the core or a signal ends it."""
+        """Build the node and its pump, and run until the core or a signal stops it."""
         configuration, paths = self.configuration, self.configuration.paths
         loop = asyncio.get_running_loop()
         crashed: asyncio.Future[effects.Exit] = loop.create_future()
@@ -345,7 +345,7 @@ class _Start:
             log.warning,
             tasks.spawn,
             hang_s=configuration.settings.lock_timeout_s,
-            # The core tells a hang from any other loss by the stall that comes first.
+            # The stall must be reported first: that is how the core distinguishes a hang from other losses.
             slow_s=min(LOCK_KEPT_S, configuration.settings.lock_timeout_s / 2),
         )
         records.on_tunables.append(cluster_locks.set_limits)
@@ -582,7 +582,7 @@ class _Start:
 
 
 def _keep_alive(notifier: Notifier, interval_s: float) -> None:
-    """Tell the service manager at regular intervals that the loop turns."""
+    """Ping the service manager's watchdog periodically, to show that the event loop runs."""
     notifier.alive()
     asyncio.get_running_loop().call_later(interval_s, _keep_alive, notifier, interval_s)
 
@@ -590,7 +590,7 @@ def _keep_alive(notifier: Notifier, interval_s: float) -> None:
 def _ask_for_time(notifier: Notifier, node: Node) -> None:
     """Ask the service manager for more time while event scripts run and clients move.
 
-    These have time limits of their own.
+    These have timeouts of their own.
 
     Source: sd_notify(3), EXTEND_TIMEOUT_USEC.
     """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds a site's own code that does not run, because the daemon does the work of 10.interface itself.
+"""Warns about local customizations that do not run, because the daemon does the work of 10.interface.
 
 Sites change that script, or replace its functions in rc.local, for example to tell a cloud provider where an
 address is. The code cannot simply be run: it would add an address that is there already.
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 NAME: Final = "10.interface"
-#: The script is left out of these events.
+#: The script is skipped in these events.
 SKIPPED_EVENTS: Final = ("takeip", "releaseip", "updateip")
 
 #: The `fingerprint` of each released version of the script, with the first release that had it.

@@ -27,7 +27,7 @@ SCRIPTS_MAX: Final = 200
 #: A reason quotes at most this many characters of a script's output.
 SAID_MAX: Final = 200
 
-#: A `monitor` script that succeeds begins a line with this to have `ctdbctl status` show the line.
+#: If a successful `monitor` script prints a line with this prefix, `ctdbctl status` shows it as a warning.
 TROUBLE: Final = "TROUBLE: "
 
 #: Used instead of a script's name, it stands for all scripts.
@@ -61,7 +61,7 @@ class ScriptEnd:
     """How a script ended. Times are those of the wall clock.
 
     result: 0, an exit status (1 to 63, 126, 127 or 255) or a negative errno. -ENOEXEC means that the script
-    is not enabled, -ETIMEDOUT that its time was up, -EINTR that a signal ended it. With any other errno the
+    is not enabled, -ETIMEDOUT that it timed out, -EINTR that a signal killed it. With any other errno the
     script could not be run, or its exit status stood for that errno.
     """
 
@@ -107,7 +107,7 @@ class ScriptEnd:
 
 
 def last_words(output: str) -> str:
-    """Return the last lines of an output as one, as many as fit. A long last line is cut at its end."""
+    """Join as many of the output's last lines as fit. A long last line is truncated."""
     lines = [" ".join(line.split()) for line in output.splitlines() if line.strip()]
     said = lines.pop() if lines else ""
     while lines and len(lines[-1]) + len(said) < SAID_MAX:
@@ -143,9 +143,8 @@ def enable_script(directory: Path, name: str, *, is_enabled: bool) -> None:
 class ScriptsRun:
     """One run of scripts, in order, until one fails. Cancelling `run` kills the script that is running.
 
-    options: variables for each script, by its name or EVERY_SCRIPT. ends: results of the scripts that have
-    run. hung: scripts that ran out of time. They are still running, so that callers can examine them before
-    they end them.
+    options: variables for each script, by its name or EVERY_SCRIPT. results: of the scripts that have run.
+    hung: scripts that timed out. They are left running, so that callers can examine them first.
     """
 
     def __init__(
@@ -170,7 +169,7 @@ class ScriptsRun:
     ) -> int:
         """Run the scripts with these arguments. Returns 0, or the result that made the run fail.
 
-        timeout_s: for all scripts together. goes_on: after a failed script, run the next one all the same.
+        timeout_s: for all scripts together. continue_on_error: run the next script even if one fails.
         """
         until_s = asyncio.get_running_loop().time() + timeout_s
         summary = 0
@@ -191,7 +190,7 @@ class ScriptsRun:
     async def _run_one(self, script: Script, arguments: Sequence[str], until_s: float) -> tuple[int, bytes]:
         if not script.is_enabled:
             return -errno.ENOEXEC, b""
-        # If there was no time from the start, always report that, even if the script is quick enough.
+        # If the deadline has passed already, always report a timeout, however quick the script is.
         is_late = asyncio.get_running_loop().time() >= until_s
         try:
             child = self._children.spawn(

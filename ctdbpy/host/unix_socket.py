@@ -15,7 +15,7 @@ from ctdbpy.errors import HostError
 from ctdbpy.host.process.descriptions import describe_process
 
 PATH_BYTES_MAX = 107
-"""The kernel's limit for the path of a Unix socket, less the closing zero byte."""
+"""The kernel's limit for the path of a Unix socket, without the terminating NUL."""
 
 BACKLOG = 1024
 """Many smbd processes may connect in one burst; the kernel cuts this to net.core.somaxconn."""
@@ -44,7 +44,7 @@ class PeerCredentials:
 class ListeningSocket:
     """The socket to which clients connect. It is non-blocking.
 
-    note: says so if a socket was removed that an earlier daemon had left behind; else None.
+    note: a log line if a stale socket of an earlier daemon was removed; else None.
     """
 
     def __init__(self, listener: socket.socket, path: Path, note: str | None) -> None:
@@ -127,7 +127,7 @@ def _bind(listener: socket.socket, path: Path, mode: int) -> None:
 
 
 def _clear_way(path: Path) -> str | None:
-    """Remove a socket without a listener, and say so. Raises HostError for anything else at `path`."""
+    """Remove a stale socket, and return a log line. Raises HostError for anything else at `path`."""
     try:
         status = path.lstat()
     except FileNotFoundError:

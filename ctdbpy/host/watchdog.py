@@ -37,7 +37,7 @@ _DISARM: Final = b"V"
 
 @dataclass(frozen=True, slots=True)
 class Watchdog:
-    """An armed device. timeout_s: its real time, which may differ from the one that was asked for.
+    """An armed device. timeout_s: the actual timeout, which may differ from the requested one.
 
     warning: What an administrator has to know about it, "" if nothing.
     """
@@ -50,8 +50,8 @@ class Watchdog:
 def arm(path: str, timeout_s: int) -> Watchdog:
     """Open the device, which arms it. Raises HostError.
 
-    Until the guard feeds it, the end of this process stops it: a daemon that cannot start resets no host,
-    unless the driver has `nowayout`.
+    Until the guard first feeds it, the watchdog stops when this process exits. So a failed start does not
+    reset the host, unless the driver has `nowayout`.
     """
     try:
         fd = os.open(path, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -77,7 +77,7 @@ def arm(path: str, timeout_s: int) -> Watchdog:
     disarm(fd)
     if not _has_no_way_out(os.fstat(fd).st_rdev):
         return Watchdog(fd, found_s)
-    # It is used all the same: it runs now, and without it the others could not go on after losing this node.
+    # Use it anyway: it is running now, and without it the other nodes could not take over from this one.
     warning = (
         f"the watchdog '{path}' cannot be stopped, so it resets this host {found_s} s after ctdbpyd has "
         "ended; load its driver with nowayout=0"
@@ -86,7 +86,7 @@ def arm(path: str, timeout_s: int) -> Watchdog:
 
 
 def disarm(fd: int) -> None:
-    """Feed the device, and have it stop when it is closed. The guard's next feeding takes that back."""
+    """Write the magic character, so that closing the device stops it. The guard's next write undoes that."""
     try:
         os.write(fd, _DISARM)
     except OSError:
@@ -95,7 +95,7 @@ def disarm(fd: int) -> None:
 
 
 def _clear_pretimeout(fd: int) -> None:
-    """A pretimeout makes the kernel panic before the time is over: by default 9 s before, on HPE servers."""
+    """A pretimeout makes the kernel panic before the timeout: by default 9 s before, on HPE servers."""
     try:
         early_s = _ioctl(fd, _GET_PRETIMEOUT)
     except OSError:

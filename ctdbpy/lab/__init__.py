@@ -5,7 +5,7 @@
         lab.run("n0", ["ping", "-c1", "n1"], timeout_s=5)
         lab.power_off("n1")
 
-Needs root. Read `lab` (what a caller does), then `switch` (power and cables) and `machine` (process 1 of
+Needs root. Read `lab` (what a caller does), then `switch` (power and cables) and `host_init` (process 1 of
 a host).
 """
 

@@ -23,7 +23,7 @@ _FOREVER_S = 10.0 * 365 * 86400
 def main() -> int:
     """Run one command. An error is printed to stderr as one line, with exit code 1."""
     arguments = _parser().parse_args()
-    deed: Callable[[argparse.Namespace], int] = arguments.deed
+    deed: Callable[[argparse.Namespace], int] = arguments.action
     try:
         return deed(arguments)
     except LabError as error:
@@ -148,7 +148,7 @@ def _parser() -> argparse.ArgumentParser:
 
     def add(name: str, deed: Callable[[argparse.Namespace], int], about: str) -> argparse.ArgumentParser:
         command = commands.add_parser(name, parents=[named], help=about, description=about)
-        command.set_defaults(deed=deed)
+        command.set_defaults(action=deed)
         return command
 
     up = add("up", _up, "build a lab of N nodes n0, n1 ... and start a cluster with Samba on it")
@@ -164,7 +164,7 @@ def _parser() -> argparse.ArgumentParser:
     up.add_argument(
         "--remote", type=int, default=0, metavar="N", help="the last N nodes are at a remote site"
     )
-    up.add_argument("--fencing", action="store_true", help="switch a lost node off before the others go on")
+    up.add_argument("--fencing", action="store_true", help="fence a lost node before the others take over")
     spec.add_options(up)
     sh = add("sh", _sh, "run a command on a host, or a shell")
     sh.add_argument("host", metavar="HOST")
@@ -180,12 +180,12 @@ def _parser() -> argparse.ArgumentParser:
         dest="manner",
         help="lose packets only; the host still sees a carrier",
     )
-    delay = add("delay", _on_host(_delay), "move hosts to another site, at the far end of a long line")
+    delay = add("delay", _on_host(_delay), "move hosts to another site, behind an emulated WAN link")
     delay.add_argument("host", metavar="HOST", help="or several, as n2,n3: these stay near each other")
-    delay.add_argument("ms", type=float, metavar="MS", help="round trip to all other hosts; 0: back again")
+    delay.add_argument("ms", type=float, metavar="MS", help="RTT to all other hosts; 0 removes the link")
     delay.add_argument("jitter", type=float, nargs="?", default=0.0, metavar="JITTER", help="ms, each way")
     delay.add_argument(
-        "loss", type=float, nargs="?", default=0.0, metavar="LOSS", help="%%; 100 cuts the line"
+        "loss", type=float, nargs="?", default=0.0, metavar="LOSS", help="%%; 100 cuts the link"
     )
     delay.add_argument("--side", choices=["private", "public", "all"], default="private")
     simple: list[tuple[str, Callable[[Lab, str], None], str]] = [
@@ -193,7 +193,7 @@ def _parser() -> argparse.ArgumentParser:
         ("power-on", Lab.power_on, "boot a host with the disk it had"),
         ("mend", Lab.mend, "connect all cables of a host again"),
         ("freeze", Lab.freeze, "pause a host: stop all its processes"),
-        ("thaw", Lab.thaw, "let the processes of a paused host go on"),
+        ("thaw", Lab.thaw, "resume a paused host"),
     ]
     for name, deed, about in simple:
         command = add(name, _on_host(_with_host(deed)), about)

@@ -46,7 +46,7 @@ _serial = itertools.count()
 
 
 class HostProcess:
-    """A command on a host. When this is closed, or this program ends, it is killed with its group."""
+    """A command on a host. When this is closed, or this program exits, it is killed with its group."""
 
     def __init__(self, host: str, argv: Sequence[str], caller: socket.socket, pid: int) -> None:
         self.host = host
@@ -58,7 +58,7 @@ class HostProcess:
         self._caller = caller
 
     def poll(self) -> int | None:
-        """Return the exit code if the command has ended, else None."""
+        """Return the exit code if the command has exited, else None."""
         if self.returncode is None and select.select([self._caller], [], [], 0)[0]:
             self._read_status()
         return self.returncode
@@ -85,7 +85,7 @@ class HostProcess:
         self.wait(timeout_s=_END_LIMIT_S)
 
     def close(self) -> None:
-        """Let go of the command. If it runs, it is killed with its group, unless it was started to stay."""
+        """Disconnect from the command. That kills its group, unless it was started with `stay`."""
         self._caller.close()
 
     def _read_status(self) -> None:
@@ -107,7 +107,7 @@ class Lab:
 
     As a context manager, the lab is up inside the block. It is taken down when its owner (this process) ends
     for any reason, unless it was made with `stays_up`. The hosts' files are in memory, or with `on_disk`
-    in the directory for temporary files. `places.Layout` explains `servers`, `image` and `cluster`.
+    in the directory for temporary files. `state_dirs.Layout` explains `servers`, `image` and `cluster`.
     """
 
     def __init__(
@@ -158,7 +158,7 @@ class Lab:
                     error.add_note("\n".join([f"The log of '{host}' ends:", *lines[-_NOTED_LINES:]]))
         self.down()
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     def up(self) -> None:
         """Build the lab and boot every host. If that fails, raises `LabError` and leaves nothing behind."""
@@ -192,7 +192,7 @@ class Lab:
         try:
             report = _read_to_end(ready_read, timeout_s=_BUILD_LIMIT_S)
             if report != "ok":
-                raise LabError(f"cannot build lab '{self.name}': {report or 'its keeper ended at once'}")
+                raise LabError(f"cannot build lab '{self.name}': {report or 'its supervisor has exited'}")
         except BaseException:
             self.down()
             raise
@@ -216,7 +216,7 @@ class Lab:
         else:
             keeping = place.keeping()
             if keeping is not None and keeping.keeper.is_alive():
-                _ask(place, {"deed": "down"})
+                _ask(place, {"action": "down"})
                 state_dirs.end_keeper(keeping.keeper, patience_s=_END_LIMIT_S)
         state_dirs.remove(place)
 
@@ -237,9 +237,9 @@ class Lab:
         input: str | None = None,
         env: Mapping[str, str] | None = None,
     ) -> subprocess.CompletedProcess[str]:
-        """Run a command on a host to its end, and return its output.
+        """Run a command on a host to completion, and return its output.
 
-        It starts in "/" with a clean environment plus `env`. Daemons that it leaves behind go on. Raises
+        It starts in "/" with a clean environment plus `env`. Daemons that it leaves behind continue. Raises
         `LabError` if it does not end within `timeout_s` (then it is killed with its group), or if it fails
         and `check` is set.
         """
@@ -256,12 +256,12 @@ class Lab:
             try:
                 code = process.wait(timeout_s=timeout_s)
             except LabError as error:
-                raise LabError(f"{error}; it said:\n{_text(out)}{_text(err)}") from None
+                raise LabError(f"{error}; output:\n{_text(out)}{_text(err)}") from None
             finally:
                 process.close()
             done = subprocess.CompletedProcess(list(argv), code, _text(out), _text(err))
         if check and code != 0:
-            raise LabError(f"cannot run {process}: exit code {code}; it said:\n{done.stdout}{done.stderr}")
+            raise LabError(f"cannot run {process}: exit code {code}; output:\n{done.stdout}{done.stderr}")
         return done
 
     def spawn(
@@ -376,7 +376,7 @@ class Lab:
         self._do("cut", host=host, side=side, manner=manner)
 
     def silence(self, host: str, peer: str, side: str = "all") -> None:
-        """Drop what the host sends to one peer. It still hears the peer, and others still hear it."""
+        """Drop the host's packets to one peer. The reverse direction and other peers are not affected."""
         self._do("silence", host=host, peer=peer, side=side)
 
     def delay(
@@ -388,17 +388,16 @@ class Lab:
         loss_percent: float = 0.0,
         side: str = "private",
     ) -> None:
-        """Move hosts to another site: near each other, and this far from all others (`lines.Distance`).
+        """Move hosts to another site, behind an emulated WAN link (`wan_emulator.WanProfile`).
 
-        With a round trip of 0 they come back. With a loss of 100 % the line is cut: the hosts at its ends
-        hear nothing of each other, and see a carrier.
+        An RTT of 0 removes the link. A loss of 100 % cuts it, but the hosts still see a carrier.
         """
         names = hosts if isinstance(hosts, str) else " ".join(hosts)
         numbers = {"ms": str(round_trip_ms), "jitter": str(jitter_ms), "loss": str(loss_percent)}
         self._do("delay", hosts=names, side=side, **numbers)
 
     def mend(self, host: str) -> None:
-        """Connect all cables of the host again, and let all others hear it."""
+        """Undo all `cut` and `silence` calls for the host."""
         self._do("mend", host=host)
 
     def freeze(self, host: str) -> None:
@@ -406,7 +405,7 @@ class Lab:
         self._do("freeze", host=host)
 
     def thaw(self, host: str) -> None:
-        """Let the processes of a paused host go on."""
+        """Resume a paused host."""
         self._do("thaw", host=host)
 
     def pause_cluster_directory(self) -> None:
@@ -414,7 +413,7 @@ class Lab:
         self._do("pause-cluster")
 
     def resume_cluster_directory(self) -> None:
-        """Let the accesses to /cluster go on."""
+        """Unblock the accesses to /cluster."""
         self._do("resume-cluster")
 
     def limit_disk(self, host: str, megabytes: int) -> None:
@@ -429,7 +428,7 @@ class Lab:
         return self._place
 
     def _do(self, deed: str, **arguments: str) -> Any:
-        return _ask(self._up(), {"deed": deed, **arguments})
+        return _ask(self._up(), {"action": deed, **arguments})
 
 
 def _ask(place: Place, request: Mapping[str, str]) -> Any:
@@ -465,7 +464,7 @@ def _read_to_end(descriptor: int, *, timeout_s: float) -> str:
             if not part:
                 return report.decode(errors="replace")
             report += part
-    raise LabError(f"cannot wait longer for the lab: its keeper said nothing for {timeout_s:g} s")
+    raise LabError(f"cannot wait longer for the lab: its supervisor was silent for {timeout_s:g} s")
 
 
 def _text(stream: IO[bytes]) -> str:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The fence command of a lab's nodes: asks the lab's power switch to switch a node off.
+"""The fence command of a lab's nodes: asks the lab's power switch to power a node off.
 
     power.py off 1 10.77.0.2      as [cluster] fence command runs it; "on" and "status" work as well
 

@@ -32,7 +32,7 @@ PATIENT = {"HeartbeatLimit": 50, "StallLimit": 30000}
 #: Debian's ctdbd uses the second directory from 4.25 on.
 _RUN_DIRECTORIES = ("/run/ctdb", "/run/samba/ctdb")
 _FENCE_PROGRAM = "/etc/ctdb/power.py"
-#: Starts the packaged daemon as its systemd unit does: again, a second after a failure.
+#: Runs the packaged daemon as its systemd unit does, with a restart one second after a failure.
 _UNIT = "until ctdbpyd; do sleep 1; done"
 _START_LIMIT_S = 180.0
 _STOP_LIMIT_S = 20.0
@@ -47,12 +47,12 @@ class Cluster:
     - scripts: names of this package's event scripts ("50.samba"), for either flavour. options: their
       script.options.
     - public_addresses: written as "10.78.0.200/24", for every node's public side.
-    - fencing: a lost node is switched off before the others go on. Debian's daemon cannot do that.
+    - fencing: a lost node is fenced before the others take over. Debian's daemon cannot do that.
     - members: only this many hosts are nodes. The others are configured, and can join later.
     - environ: for the daemon.
-    - secure: all nodes have a cluster key, and refuse plain links.
-    - remote: these hosts are at the site `branch`, all others at `home`. `Lab.delay` makes the distance.
-    - priority: the daemons run before everything else on this machine, as they do for users. Most tests go
+    - secure: all nodes have a cluster key, and refuse unencrypted links.
+    - remote: these hosts are at the site `branch`, all others at `home`. `Lab.delay` adds the latency.
+    - priority: the daemons run with high scheduling priority, as they do in production. Most tests go
       without, because several clusters share a test machine.
     - patient: a node counts as lost only after seconds of silence, so a busy machine causes no failover. For
       tests that are not about failure detection. Debian's daemon is patient anyway.
@@ -108,7 +108,7 @@ class Cluster:
         self._daemons: dict[str, HostProcess] = {}
         self._stale_pids: dict[str, int | None] = {}
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     def configure(self) -> None:
         """Write /etc/ctdb on every node. The nodes talk to each other over the private side."""
@@ -136,7 +136,7 @@ class Cluster:
                 self._install_scripts(etc)
 
     def _write_cluster_file(self, host: str) -> None:
-        """Convert the files in /etc/ctdb, which know no sites, into a cluster file with them."""
+        """Convert the files in /etc/ctdb into a cluster file, because only that format supports sites."""
         sections = configparser.ConfigParser(interpolation=None)
         sections.read_string(self._configuration())
         settings = {name: dict(sections[name]) for name in sections.sections()}
@@ -253,7 +253,7 @@ class Cluster:
             f"the daemon of '{host}' is gone", lambda: not _runs(self.lab, host, pid), timeout_s=_STOP_LIMIT_S
         )
 
-    # --- questions --------------------------------------------------------------------------------
+    # --- queries ----------------------------------------------------------------------------------
 
     def runs(self, host: str) -> bool:
         """Return whether a daemon runs on this host."""
@@ -348,7 +348,7 @@ class Cluster:
         return None
 
     def _check_running(self, host: str) -> None:
-        """Raise `LabError` if the daemon has ended, because it will not become healthy then."""
+        """Raise `LabError` if the daemon has exited, because it will not become healthy then."""
         daemon = self._daemons.get(host)
         if daemon is not None and daemon.poll() is not None:
             raise LabError(f"cannot wait for the daemon of '{host}': it ended, exit code {daemon.returncode}")
@@ -402,7 +402,7 @@ class Samba:
             raise LabError(f"{error}; its log ends:\n{self.log_end(host)}") from None
 
     def stop(self, host: str) -> None:
-        """End smbd with all its children and wait until it is gone."""
+        """Stop smbd with all its children and wait until it is gone."""
         pid = self.pid(host)
         self.lab.run(host, ["kill", "-TERM", str(pid)], timeout_s=_TOOL_LIMIT_S)
         wait_until(

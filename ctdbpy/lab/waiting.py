@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Waits, with a time limit, for things outside this program that send no event."""
+"""Polls for an external condition, with a timeout."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Has the fork server (`store.workers.fork_server`) start and kill workers and waiters."""
+"""Client of the fork server (`store.workers.fork_server`), which starts and kills workers and waiters."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class ForkedProcess(HelperSocket):
 
 
 class Forks:
-    """The fork server. It is started when a process is wanted, also after it has ended."""
+    """Starts the fork server on demand, also after it has exited."""
 
     def __init__(self, children: Children) -> None:
         self._children = children
@@ -37,7 +37,7 @@ class Forks:
         self._running: dict[int, ForkedProcess] = {}
 
     def start(self, order: Order) -> ForkedProcess:
-        """Start a worker or a waiter. End it with `close(kill=True)`. Raises HostError."""
+        """Start a worker or a waiter. Stop it with `close(kill=True)`. Raises HostError."""
         if self._server is None:
             self._server = HelperProcess(self._children, "ctdbpy.store.workers.fork_server")
             self._server.listen(self._read, self._lost)
@@ -53,7 +53,7 @@ class Forks:
         return process
 
     def stop(self) -> None:
-        """Have the fork server end all its children, and then itself."""
+        """Make the fork server kill its children and exit."""
         if self._server is not None:
             self._server.close(kill=False)
 

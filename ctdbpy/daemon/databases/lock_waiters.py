@@ -26,13 +26,13 @@ from ctdbpy.store.workers.waiter_ipc import Op, WaitAnswer, WaitRequest, take_an
 
 WAITERS_MAX: Final = 32
 WAITERS_KEPT: Final = 1
-#: A waiter that has been idle for this long ends, except for the WAITERS_KEPT that always stay.
+#: A waiter that is idle for this long is stopped. WAITERS_MIN waiters always remain.
 IDLE_S: Final = 30.0
-#: Delay after a failed start, so that waiters that end at once are not started in an endless loop.
+#: Delay after a failed start, so that waiters that crash immediately are not restarted in a tight loop.
 FAILED_START_S: Final = 1.0
-#: A request with a longer key might not fit into the socket's buffer. Only the engine itself tries then.
+#: A longer key might not fit into the socket buffer. Such locks get no waiter; the engine polls them.
 KEY_BYTES_MAX: Final = 1 << 16
-#: The id of requests without need for an answer. Requests for locks count up from 1; releases have 0.
+#: The id of requests whose reply is ignored. Lock requests count up from 1; releases have 0.
 FORGET_ID: Final = 0xFFFFFFFF
 
 
@@ -72,7 +72,7 @@ class LockWaiters:
             self._start_one()
 
     def stop(self) -> None:
-        """End all waiters; the kernel releases their locks."""
+        """Kill all waiters; the kernel releases their locks."""
         self._is_stopped = True
         self._queue.clear()
         for timer in (self._again, self._trim):
@@ -99,7 +99,7 @@ class LockWaiters:
         self._queue = deque(wanted for wanted in self._queue if wanted[0] != db_id)
         for waiter in list(self._waiters):
             if waiter.wanted is not None and waiter.wanted[0] == db_id:
-                # This waiter may block on a lock of the file for ever.
+                # This waiter may block on a lock of the file forever.
                 self._waiters.remove(waiter)
                 self._end(waiter)
             else:
@@ -107,7 +107,7 @@ class LockWaiters:
         self._serve_queue()
 
     def waits(self) -> Iterator[LockWait]:
-        """Records whose locks are waited for now."""
+        """Yield the current waits for record locks."""
         for waiter in self._waiters:
             if waiter.wanted is not None:
                 tdb = self._engine.tdb(waiter.wanted[0])

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Locks of databases that cannot be had for long: the log names them, and the administrator's script looks.
+"""Logs long waits for database locks, and runs the administrator's lock debug script.
 
-A program that holds such a lock, often as it hangs in a file system, keeps clients and recoveries waiting.
+A process that holds such a lock, often because it hangs in a file system, blocks clients and recoveries.
 
 Source: ctdb.conf(5), `lock debug script`; it is called with PID, RECORD or DB, the file, and MUTEX or FCNTL.
 """
@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from ctdbpy.store.tdb import MUTEX_LOCKING, Tdb
 
-#: Nobody is told of a shorter wait; and of a longer one as often.
+#: Shorter waits are not logged. Longer ones are logged at this interval.
 LONG_S: Final = 10.0
 
 
@@ -24,7 +24,7 @@ LONG_S: Final = 10.0
 class LockWait:
     """A process that waits for one record's lock, or for those of a whole database.
 
-    number: the same as long as it is the same wait.
+    wait_id: stays the same during one wait.
     """
 
     number: int
@@ -40,7 +40,7 @@ class LockWait:
 
 
 class LongWaits:
-    """Looks at all waits every ten seconds; a lock that is wanted for shorter costs nothing."""
+    """Samples all waits every ten seconds, so short waits cost nothing."""
 
     def __init__(
         self,
@@ -60,16 +60,16 @@ class LongWaits:
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Look from now on."""
+        """Start the periodic check."""
         self._timer = asyncio.get_running_loop().call_later(LONG_S, self._look_again)
 
     def stop(self) -> None:
-        """Look no more."""
+        """Stop the periodic check."""
         if self._timer is not None:
             self._timer.cancel()
 
     def look(self) -> None:
-        """Tell of those that waited already when this was called last."""
+        """Log the waits that were already pending at the previous check."""
         self._seen = {each: self._seen.get(each, -1) + 1 for each in self._waits()}
         long = {each: times for each, times in self._seen.items() if times}
         for wait, times in long.items():

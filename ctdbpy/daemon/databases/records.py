@@ -123,7 +123,7 @@ class LocalRecords(Engine):
         self._flags.pop(db_id, None)
 
     def end_journals(self) -> None:
-        """Leave plain TDB files behind, for ctdbd and older releases. The next start replays what stays."""
+        """Leave plain TDB files for ctdbd and older releases. The next start replays any journal left."""
         for db_id, flags in self._flags.items():
             tdb = self.tdb(db_id)
             with suppress(StoreError):
@@ -170,7 +170,7 @@ class LocalRecords(Engine):
         return self._freeing(super().try_delete, db_id, key, rsn)
 
     def _freeing(self, delete: Callable[[int, bytes, _T], bool], db_id: int, key: bytes, which: _T) -> bool:
-        """Delete a record so that it gives its room back to the whole file.
+        """Delete a record and return its space to the freelist.
 
         Otherwise deleted records stay in their chains, and keep the free areas between them from being
         merged. The file then grows, and each store searches thousands of small areas.
@@ -189,7 +189,7 @@ class LocalRecords(Engine):
     # -- records that are sent in bulk -----------------------------------------------------------
 
     def take_reader(self) -> Reader | None:
-        """Return the last receiver of records: their producer checks whether it reads slowly."""
+        """Return and clear the last receiver of records, so that the producer can check its backlog."""
         reader, self._reader = self._reader, None
         return reader
 

@@ -12,14 +12,14 @@ FREE_PARTS: Final = 8
 BUSY_CALLS_PER_S: Final = 300
 #: The rate is that of the last one or two windows.
 WINDOW_S: Final = 0.25
-#: Twenty to sixty times what the nodes need for one part, depending on the processor.
+#: The delay after a part: 20 to 60 times as long as the nodes need for one part, depending on the CPU.
 REST_S: Final = 0.028
-#: A traverse rests only during this share of TraverseTimeout, because a late one ends with records missing.
+#: Throttling stops after this fraction of TraverseTimeout, because a traverse that times out misses records.
 SHARE_OF_TIMEOUT: Final = 0.6
 
 
 class ScanPace:
-    """The pace of one traverse. `calls` is always the node's counter of calls for records."""
+    """Throttles one traverse. `calls` is always the node's counter of record calls."""
 
     def __init__(self, now_s: float, calls: int, timeout_s: float) -> None:
         #: The time and the counter at the beginning of the last window, and of this one.

@@ -64,7 +64,7 @@ class Worker:
             asyncio.get_running_loop().call_soon(self._take_answers)
 
     def close(self) -> None:
-        """End the worker at once. The kernel and libtdb undo what it had not committed."""
+        """Kill the worker at once. The kernel and libtdb undo what it had not committed."""
         self._process.close(kill=True)
 
     def _read(self, data: bytes) -> None:

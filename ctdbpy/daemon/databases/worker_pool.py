@@ -54,14 +54,14 @@ from ctdbpy.wire.records import RecordHeader
 
 WRITERS_MAX: Final = 4
 SCANNERS_MAX: Final = 4
-#: With those that wait for slow readers, which do not count as long as they wait.
+#: Includes scanners that wait for slow receivers; those do not count towards SCANNERS_MAX.
 SCANNERS_WITH_WAITING_MAX: Final = 16
 #: A recovery works on all databases at once, with this many processes.
 SESSION_WORKERS: Final = max(2, min(3, os.cpu_count() or 1))
 FETCH_RETRY_S: Final = 0.005
 FETCH_LIMIT_S: Final = 30.0
 
-#: The id of a request without need for an answer; jobs count from 1.
+#: The id of requests whose reply is ignored; jobs count from 1.
 _NO_JOB: Final = 0
 _NO_DATABASE: Final = Database("", 0, 0, False)
 _TRAVERSE: Final = struct.Struct("=IIB")
@@ -84,7 +84,7 @@ class Workers:
     """All worker processes of the daemon.
 
     answer(input): called on the loop with each result. backlog(client_id, pnn): bytes that wait to be sent to
-    a client or node. await_drained(client_id, pnn): have `drained` called when few of them are left.
+    a client or node. await_drained(client_id, pnn): have `on_drained` called when few of them are left.
     """
 
     def __init__(
@@ -113,11 +113,11 @@ class Workers:
         #: For each database: the session worker that has its file open.
         self._usual: dict[int, Worker] = {}
         self._scans: deque[StartJob] = deque()
-        #: `_behind`: workers that wait because a client or node reads their records slowly. `_held`: jobs
-        #: that the core has put on hold.
+        #: `_backpressured`: workers that are paused because a client or node reads their records slowly.
+        #: `_held`: jobs that the core has paused.
         self._behind: dict[Worker, Reader] = {}
         self._held: set[int] = set()
-        #: The pace of the traverse that a scanner works on, and scanners that rest because of it.
+        #: The throttle of each scanner's traverse, and the scanners that it currently delays.
         self._paces: dict[Worker, ScanPace] = {}
         self._resting: set[Worker] = set()
         self._fetches: dict[int, asyncio.TimerHandle] = {}
@@ -130,7 +130,7 @@ class Workers:
             self._session_workers.append(self._start_one())
 
     def stop(self) -> None:
-        """End all workers. The kernel and libtdb undo what these had not committed."""
+        """Kill all workers. The kernel and libtdb roll back their uncommitted changes."""
         self._is_stopped = True
         for timer in self._fetches.values():
             timer.cancel()
@@ -188,7 +188,7 @@ class Workers:
             worker.ask(request)
 
     def waits(self) -> Iterator[LockWait]:
-        """Databases whose locks are waited for now, in order to freeze them."""
+        """Yield the freezes that currently wait for a database's locks."""
         for worker in self._session_workers:
             for job in worker.jobs.values():
                 if job.kind is JobKind.FREEZE:
@@ -249,7 +249,7 @@ class Workers:
         self._fetches.pop(answer.job_id, None)
         self._answer(answer)
 
-    # -- which worker ------------------------------------------------------------------
+    # -- choosing a worker -------------------------------------------------------------
 
     def _writer(self, db_id: int) -> Worker:
         for worker in self._writers:
@@ -303,7 +303,7 @@ class Workers:
     def _start_one(self) -> Worker:
         return Worker(self._forks, self._answered, self._lost)
 
-    # -- there and back -------------------------------------------------------------------
+    # -- requests and replies -------------------------------------------------------------
 
     def _give(self, worker: Worker, job: StartJob) -> None:
         request = Request(job.job_id, self._database(job.db_id), self._task(job))
@@ -312,7 +312,7 @@ class Workers:
 
     def _database(self, db_id: int) -> Database:
         tdb = self._records.tdb(db_id)
-        # Use the present flags: if changes are counted (SEQNUM), the worker's must count, too.
+        # Use the current flags: with SEQNUM, the worker's changes must increase the sequence number too.
         flags = self._records.flags(db_id)
         return Database(tdb.path, tdb.flags, db_id, not flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED))
 
@@ -370,7 +370,7 @@ class Workers:
         self._is_free(worker)
 
     def _is_free(self, worker: Worker) -> None:
-        """A worker has ended a job: give it the next scan, or end it if there are more than usual."""
+        """Give an idle worker the next scan, or stop it if there are too many scanners."""
         self._give_scans()
         if worker in self._scanners and not worker.jobs and len(self._scanners) > SCANNERS_MAX:
             self._scanners.remove(worker)

@@ -33,12 +33,12 @@ class EventSocket:
         self._clients: set[_Client] = set()
 
     async def start(self) -> None:
-        """Begin to serve."""
+        """Start to serve."""
         loop = asyncio.get_running_loop()
         self._server = await loop.create_unix_server(self._client, sock=self._listener)
 
     def stop(self) -> None:
-        """Stop accepting clients, and disconnect the present ones."""
+        """Stop accepting clients, and disconnect the current ones."""
         if self._server is not None:
             self._server.close()
         for client in tuple(self._clients):
@@ -135,7 +135,7 @@ def _status(last: LastRun | int) -> Reply:
 
 
 def event_status(last: LastRun, *, output_max: int | None = None) -> EventStatus:
-    """The results of an event for the protocol. output_max: Bytes of each output that are kept, its last."""
+    """Convert an event's results to wire format. output_max: keep only the last bytes of each output."""
     return EventStatus(last.summary, tuple(_script_status(end, output_max) for end in last.scripts))
 
 

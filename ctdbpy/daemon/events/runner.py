@@ -37,12 +37,12 @@ MONITOR: Final = "monitor"
 RESULTS_MAX: Final = 100
 #: If this many events are waiting, further ones are refused: the scripts are too slow.
 WAITING_MAX: Final = 1000
-#: The script to leave out of each event. The daemon has already done its work, so the script would fail.
+#: The script to skip in each event. The daemon has already done its work, so the script would fail.
 DONE_ALREADY: Final = dict.fromkeys(interface_script.SKIPPED_EVENTS, interface_script.NAME)
 STACKS_LIMIT_S: Final = 5.0
 DEBUG_LIMIT_S: Final = 60.0
 NOTIFY_LIMIT_S: Final = 60.0
-#: This many calls of notify.sh may wait for their turn.
+#: At most this many calls of notify.sh are queued.
 NOTICES_MAX: Final = 100
 
 
@@ -50,8 +50,8 @@ NOTICES_MAX: Final = 100
 class Order:
     """An event to run.
 
-    goes_on: if a script fails, run the next one all the same. waits: a monitor event waits for the event that
-    is running, instead of being refused.
+    continue_on_error: run the next script even if one fails. queue_if_busy: a monitor event waits for the
+    running event instead of being refused.
     """
 
     event: str
@@ -68,7 +68,7 @@ class Outcome:
 
     status: 0, ENOEXEC (a script failed), ETIMEDOUT, ECANCELED, or the errno that kept all scripts from
     running. ENOENT means that this component has no directory of scripts. text: the reason; with status 0,
-    the scripts' troubles, and those that were left out. is_empty: no script is enabled. has_nfs: a script
+    the scripts' warnings, and which scripts were skipped. is_empty: no script is enabled. has_nfs: a script
     for NFS has run.
     """
 
@@ -107,8 +107,7 @@ class Run:
 class EventRunner:
     """Runs the events of all script directories below `directory`, and keeps their last results.
 
-    log_script(line): gets the scripts' output. log_trouble(line): gets problems that an administrator should
-    know.
+    log_script(line): logs the scripts' output. log_error(line): logs problems for the administrator.
     """
 
     def __init__(
@@ -167,7 +166,7 @@ class EventRunner:
         return run
 
     def stop(self, run: Run) -> None:
-        """Cancel an event, whether it runs or waits. A new script's `startup` still runs to its end."""
+        """Cancel an event, whether it runs or waits. A new script's `startup` still runs to completion."""
         component = self._component(run.order.component)
         if run.is_starting:
             run.finish(Outcome(errno.ECANCELED, "it was stopped"))
@@ -197,14 +196,14 @@ class EventRunner:
     # -- notifications for the administrator ------------------------------------------------------
 
     def notify(self, word: str, facts: Mapping[str, str] | None = None) -> None:
-        """Run notify.sh with a word about the state of a node. Does not wait for its end.
+        """Run notify.sh for a change of a node's state, without waiting for it.
 
-        The scripts run one at a time, in the order of these calls. facts: for their environment.
+        The scripts run one at a time, in the order of these calls. variables: added to their environment.
         """
         if not self._notify_script.exists():
             return
         if self._notices >= NOTICES_MAX:
-            self._log_trouble(f"does not hear '{word}': {NOTICES_MAX} earlier notices are waiting for it")
+            self._log_trouble(f"notification '{word}' dropped: {NOTICES_MAX} earlier ones are still queued")
             return
         self._notices += 1
         self._spawn(f"notify {word}", self._notify(word, facts or {}))
@@ -221,7 +220,7 @@ class EventRunner:
             self._notices -= 1
         if not exit_.is_success:
             said = last_words(exit_.output.decode(errors="replace"))
-            self._log_trouble(f"{exit_} when told '{word}': {said!r}")
+            self._log_trouble(f"{exit_} for notification '{word}': {said!r}")
 
     # -- private --------------------------------------------------------------------------------
 
@@ -253,7 +252,7 @@ class EventRunner:
         options = self._options if order.component == COMPONENT else {}
         scripts_run = ScriptsRun(self._children, self._environ, options)
         try:
-            # In a thread, because the directory may lie on a slow disk.
+            # In a thread, because the directory may be on a slow disk.
             scripts = await asyncio.to_thread(list_scripts, self._directory / order.component)
             component.warn_of_missing(scripts)
             if order.component == COMPONENT:
@@ -338,11 +337,11 @@ class EventRunner:
             self._log_script(f"{end.name}: {line}")
 
     async def _end_hung(self, event: str, child: Child) -> None:
-        """Log what a hanging script is doing, then end it and everything that it started."""
+        """Log the stack of a hung script, then terminate it and its children."""
         name = os.path.basename(child.argv[0])
         try:
             # Started by its path, because PYTHONPATH in the scripts' environment may lead to another ctdbpy.
-            stacks = [sys.executable, "-P", str(Path(ctdbpy.__path__[0], "host", "stacks.py"))]
+            stacks = [sys.executable, "-P", str(Path(ctdbpy.__path__[0], "host", "process", "stacks.py"))]
             await self.log_program(f"stack of {name}", [*stacks, str(child.pid)], STACKS_LIMIT_S)
             if self._debug_script is not None and child.is_running and not self._is_debugging:
                 self._is_debugging = True
@@ -356,7 +355,7 @@ class EventRunner:
             self._log_trouble(str(error))
 
     async def log_program(self, what: str, argv: list[str], limit_s: float) -> None:
-        """Run a program with the scripts' environment and log what it says."""
+        """Run a program with the scripts' environment and log its output."""
         try:
             exit_ = await self._children.run(argv, timeout_s=limit_s, environ=self._environ)
         except HostError as error:

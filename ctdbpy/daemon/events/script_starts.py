@@ -47,7 +47,7 @@ class ScriptStarts:
         self._troubles: dict[str, str] = {}
 
     def node_started(self, ends: Sequence[ScriptEnd], summary: int) -> None:
-        """Note the results of the node's `startup` event, which ran all enabled scripts."""
+        """Record the results of the node's `startup` event, which ran all enabled scripts."""
         self._is_up = self._is_up or summary == 0
         for end in ends:
             if end.result == 0:
@@ -60,13 +60,13 @@ class ScriptStarts:
         self._troubles.pop(name, None)
 
     def failed(self, end: ScriptEnd) -> bool:
-        """Note that this script's own `startup` failed. Returns True if the reason is new."""
+        """Record that this script's own `startup` failed. Returns True if the reason is new."""
         is_new = self._troubles.get(end.name) != str(end)
         self._troubles[end.name] = str(end)
         return is_new
 
     def look(self, scripts: Sequence[Script]) -> list[Script]:
-        """Note which scripts were disabled. Returns the enabled scripts that have to be started."""
+        """Record which scripts were disabled. Returns the enabled scripts that have to be started."""
         enabled = {script.name for script in scripts if script.is_enabled}
         for name in self._started - enabled:
             self._started.remove(name)
@@ -93,7 +93,7 @@ class ScriptStarts:
 
     @property
     def troubles(self) -> str:
-        """Enabled scripts that take no part because their `startup` failed, with the reasons; "" if none."""
+        """Enabled scripts that are skipped because their `startup` failed, with the reasons; "" if none."""
         return "; ".join(f"enabled, but left out: its 'startup': {text}" for text in self._troubles.values())
 
 

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Uses one fence device: by the fencer process, by a fence agent, or by a command of the administrator.
+"""Operates one fence device, through the fencer process, a fence agent or the administrator's command.
 
-Agents and commands are started without a shell. A command gets `DEED PNN ADDRESS` as arguments. An agent gets
-`name=value` lines on standard input. Both say by their exit status how it went: for `off` and `on`, 0 means
-that the node certainly is in that state. For `status`, 0 means on and 2 means off.
+Agents and commands run without a shell. A command gets `ACTION PNN ADDRESS` as arguments. An agent gets
+`name=value` lines on standard input. The exit status is the result: for `off` and `on`, 0 confirms that the
+node is in that state. For `status`, 0 means on and 2 means off.
 
 Source: FenceAgentAPI.md of the project ClusterLabs/fence-agents.
 """
@@ -28,20 +28,20 @@ from ctdbpy.errors import ConfigError, HostError
 from ctdbpy.host.process.children import Child, Children, Exit, split_command
 
 _STATUS_OFF: Final = 2
-#: A pipe takes this much without a reader.
+#: The capacity of a pipe: a longer write would block.
 _STDIN_BYTES_MAX: Final = 64 * 1024
 #: Where Debian has the agents; the service manager's PATH may lack it.
 _AGENTS: Final = "/usr/sbin"
-#: Options that tell an agent its machine. Some agents would let `nodename` override the others.
+#: Options that name an agent's target. Some agents would let `nodename` override the others.
 _NAMES_MACHINE: Final = frozenset({"nodename", "plug", "port"})
-#: Output that explains nothing: a Python warning with its line of source code, and the hint at the help.
+#: Irrelevant output: a Python warning with its source line, and the usage hint.
 _NOISE: Final = re.compile(r"^\S+:\d+: \w*Warning: .*(\n  .*)?|^.*Please use '-h' for usage", re.MULTILINE)
 _ACTION: Final = re.compile(rb'<action\s+name="([\w-]+)"')
 
 
 @dataclass(slots=True)
 class Use:
-    """The use of devices for one node, which can be given up."""
+    """One action on the fence devices of a node. It can be cancelled."""
 
     pnn: int
     address: str
@@ -51,20 +51,20 @@ class Use:
     _enders: list[Callable[[], object]] = field(default_factory=list)
 
     def give_up(self) -> None:
-        """End what runs for it. A device may still do what it was asked for."""
+        """Cancel the operation. A device may still execute a request that it has received."""
         self.is_given_up = True
         for end in self._enders:
             end()
 
     def when_given_up(self, end: Callable[[], object]) -> None:
-        """Call `end` if this is given up."""
+        """Call `callback` when the operation is cancelled."""
         self._enders.append(end)
         if self.is_given_up:
             end()
 
 
 class FenceDevices:
-    """All devices, of any kind."""
+    """Executes operations on fence devices of any kind."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class FenceDevices:
         self._fencer.use(list(dict.fromkeys(built_in(each) for each in devices if each.kind.is_built_in)))
 
     async def use(self, device: FenceDevice, use: Use) -> Answer:
-        """Ask the device to do something, and wait for the end."""
+        """Execute the operation on one device, and wait for the result."""
         try:
             if device.kind is Kind.DISK:
                 return await self._by_disk(device, use)
@@ -109,7 +109,7 @@ class FenceDevices:
         if use.deed is Deed.STATUS:
             error = await storage.check()
             return Answer(0, state="" if error else "ready", error=error)
-        use.when_given_up(lambda: storage.stop(f"the fencing of node {use.pnn} was given up"))
+        use.when_given_up(lambda: storage.stop(f"the fencing of node {use.pnn} was cancelled"))
         return Answer(0, error=await storage.fence(use.pnn, use.address, use.storage_addresses))
 
     async def _built_in(self, device: FenceDevice, use: Use) -> Answer:
@@ -125,14 +125,14 @@ class FenceDevices:
         if answer.error and use.deed is Deed.STATUS and not ended.timed_out:
             actions = _ACTION.findall((await self._run(device, use, argv, b"action=metadata\n")).output)
             if b"off" in actions and b"status" not in actions:
-                # It cannot be asked, as fence_kdump.
+                # This agent has no status action, like fence_kdump.
                 return Answer(0)
         return answer
 
     async def _by_command(self, device: FenceDevice, use: Use) -> Answer:
         argv = split_command(device.target)
         if use.deed is Deed.STATUS and dict(device.options).get("status") != "yes":
-            # An older script may ignore its first argument, and switch the node off.
+            # An older script may ignore its first argument, and power the node off.
             _check_program(argv[0])
             return Answer(0)
         argv += [use.deed.value, str(use.pnn), use.address]
@@ -156,7 +156,7 @@ class FenceDevices:
 
 
 def built_in(device: FenceDevice) -> Device:
-    """A device as the fencer process knows it."""
+    """Convert a configured device to the fencer's message type."""
     options = dict(device.options)
     if device.kind is Kind.SNMP:
         model = SWITCH_MODELS[options.pop("model", "apc")]
@@ -220,7 +220,7 @@ def _failed(ended: Exit) -> Answer:
 
 
 def _last_line(ended: Exit) -> str:
-    """The last line that says something."""
+    """Return the last relevant line of output."""
     said = _NOISE.sub("", ended.output.decode(errors="replace")).strip()
     return said.splitlines()[-1].strip() if said else ""
 
@@ -229,5 +229,5 @@ async def _end(child: Child) -> None:
     try:
         await child.end()
     except HostError:
-        # `FenceDevices.use` waits for the same program, and reports that it cannot be ended.
+        # `FenceDevices.execute` waits for the same process, and reports the error.
         pass

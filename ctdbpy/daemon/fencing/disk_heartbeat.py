@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The disk heartbeat's process, as the daemon sees it.
+"""The daemon's interface to the disk heartbeat process.
 
-If the disk hangs, the process is silent. The daemon then judges the disk by how long that lasts.
+If the disk hangs, that process stops reporting. The daemon derives the disk's state from how long that lasts.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from ctdbpy.daemon.processes.reserved_process import ReservedProcess
 from ctdbpy.host.process.children import Children
 from ctdbpy.wire.timeouts import pause_allowance_s
 
-#: How often the time since the last answer of the disk is looked at.
+#: How often the time since the last successful disk I/O is checked.
 LOOK_S: Final = 1.0
 
 
 class DiskHeartbeat:
-    """Without a disk, no process runs, and the core gets no inputs."""
+    """Runs the disk heartbeat process. If no disk is configured, it does nothing."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class DiskHeartbeat:
         self._highest = pnn
         self._is_still = False
         self._worked_s = self._loop.time()
-        #: False until the disk has worked once: the others must not count on it before.
+        #: False until the first successful I/O. Other nodes must not rely on the disk before that.
         self._has_worked = False
         self._error = ""
         self._told: tuple[DiskState, str] | None = None
@@ -76,7 +76,7 @@ class DiskHeartbeat:
             self._look_again = self._loop.call_later(LOOK_S, self._look)
 
     def stop(self) -> None:
-        """Tell the other nodes that this daemon ends, if the disk answers."""
+        """Tell the other nodes that this daemon exits, if the disk answers."""
         if self._look_again is not None:
             self._look_again.cancel()
             self._look_again = None
@@ -95,7 +95,7 @@ class DiskHeartbeat:
             self._say()
 
     def tell(self, *, still: bool) -> None:
-        """This node has given up its records and addresses, or may have some from now on."""
+        """Publish whether this node is quiesced, which means that it holds no records and addresses."""
         if still is not self._is_still:
             self._is_still = still
             self._say()
@@ -103,12 +103,12 @@ class DiskHeartbeat:
     async def order(
         self, pnn: int, deed: Deed, time_limit_s: float, on_begin: Callable[[Callable[[], None]], None]
     ) -> Answer:
-        """Ask a node by the disk to give up, or whether it runs."""
+        """Through the disk, ask a node to self-fence, or query whether it runs."""
         if self._path is None:
             return Answer(0, error="this node has no 'disk heartbeat'")
         if deed is Deed.ON:
             return Answer(0, error="a disk cannot switch a node on")
-        # A process that hangs with its disk cannot be ended, and another one would hang, too.
+        # A process that hangs on its disk cannot be killed, and a new one would hang too.
         return await self._process.order(pnn, deed, time_limit_s, on_begin, kills=False)
 
     def _say(self) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The process for built-in fence devices, as the daemon sees it."""
+"""The daemon's interface to the fencer, the helper process for built-in fence devices."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ class Fencer:
             self._process.start(Hello(self._devices, self._realtime))
 
     def stop(self) -> None:
-        """End the process."""
+        """Stop the process."""
         self._devices = ()
         self._process.stop("this daemon ends")
 
     async def order(
         self, device: Device, deed: Deed, limit_s: float, on_begin: Callable[[Callable[[], None]], None]
     ) -> Answer:
-        """Use a device. `on_begin` gets a function that ends the order, which is then answered at once."""
+        """Send a request to a device. `register_cancel` gets a function that cancels the request."""
         return await self._process.order(self._devices.index(device), deed, limit_s, on_begin)

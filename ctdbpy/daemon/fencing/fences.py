@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Switches lost nodes off by their fence devices, and asks the devices whether they could do it.
+"""Fences lost nodes, and checks that their fence devices work.
 
-The core decides which node is fenced, and at which attempt: the first one uses the first device of the node,
-the next one the next. It looks again before each attempt whether this node still leads.
+The core decides which node to fence, and numbers the attempts. Each attempt uses the node's next fencing
+level. Before each attempt, the core checks that this node is still the leader.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from ctdbpy.core.inputs import DeviceState, FenceChecked, Fenced, Input
 from ctdbpy.daemon.fencing.devices import FenceDevices, Use
 from ctdbpy.daemon.helpers.fencer.ipc import Answer, Deed
 
-#: If a device would be used later than this after the decision, it is not used: this host or daemon was
-#: paused, and another node may lead by now.
+#: A fence that would start later than this after the decision is aborted: this host or daemon was paused, and
+#: another node may be the leader by now.
 LATE_S: Final = 0.4
-#: What a node confirms by the shared disk.
+#: What a fence through the shared disk confirms.
 _GIVEN_UP: Final = "that the node has given up its records and addresses"
 
 
 class Fences:
-    """Carries out `Fence` and `CheckFence`. Calls `step` with the results as inputs."""
+    """Executes `Fence` and `CheckFence`. Calls `step` with the results as inputs."""
 
     def __init__(
         self,
@@ -52,12 +52,12 @@ class Fences:
         self._devices.prepare(device for each in levels.values() for level in each for device in level)
 
     def fence(self, wanted: Fence) -> None:
-        """Switch a node off; `Fenced` follows."""
+        """Fence a node; `Fenced` follows."""
         use = self._uses[wanted.pnn] = Use(wanted.pnn, wanted.address, Deed.OFF, wanted.storage_addresses)
         self._spawn(f"fence node {wanted.pnn}", self._fence(wanted, use, self._clock()))
 
     def stop(self, pnn: int) -> None:
-        """Give up fencing a node. What a device has been asked for may still happen."""
+        """Cancel the fencing of a node. A device may still execute a request that it has received."""
         if (use := self._uses.pop(pnn, None)) is not None:
             use.give_up()
 
@@ -65,7 +65,7 @@ class Fences:
         """Ask a node's devices for its state; `FenceChecked` follows."""
         self._spawn(f"check the fence devices of node {wanted.pnn}", self._check(wanted))
 
-    # -- in detail --------------------------------------------------------------------------------------
+    # -- private - --------------------------------------------------------------------------------------
 
     async def _fence(self, wanted: Fence, use: Use, decided_s: float) -> None:
         levels = self._levels.get(wanted.pnn, ())
@@ -102,7 +102,7 @@ class Fences:
             return "this node's lease has run out meanwhile"
         late_s = self._clock() - due_s
         if late_s >= LATE_S:
-            # A leader by cluster lock has no lease that could run out, so only the delay shows the pause.
+            # A leader by cluster lock has no lease that could expire, so only the delay shows the pause.
             return f"this host or its daemon was paused for {late_s:.2f} s before the device could be used"
         return "it was not started" if use.is_given_up else ""
 

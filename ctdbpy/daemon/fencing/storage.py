@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The storage driver, as the daemon sees it. It runs in a helper process: `ctdbpy.daemon.helpers.storage_drivers`."""
+"""The daemon's interface to the storage driver, which runs in a helper (`helpers.storage_drivers`)."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _Answer = tuple[str, Any]
 
 
 class Storage:
-    """Carries out the effects for the storage, and is the fence device of `Kind.STORAGE`."""
+    """Executes the effects for the storage, and is the fence device of `Kind.STORAGE`."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class Storage:
         self._received = b""
         self._number = 0
         self._waiting: dict[int, asyncio.Future[_Answer]] = {}
-        #: Nodes that were released as their fencing, and need no `ReleaseNode`.
+        #: Nodes that were already released when they were fenced, and need no `ReleaseNode`.
         self._fenced: set[int] = set()
 
     def start(self) -> None:
@@ -57,7 +57,7 @@ class Storage:
         self._spawn("prepare the storage driver", self._prepare_regularly())
 
     def stop(self, reason: str) -> None:
-        """Kill the helper, with all that it does. The next request starts another one."""
+        """Kill the helper and fail its pending requests. The next request restarts it."""
         if self._process is not None:
             self._process.close(kill=True)
         self._process, self._received = None, b""
@@ -74,7 +74,7 @@ class Storage:
         self._spawn(f"disconnect the storage from {wanted.address}", run())
 
     def release(self, wanted: ReleaseNode) -> None:
-        """Release a lost node, and log the result. Only GlusterFS needs other nodes than the leader."""
+        """Release a lost node and log the result. Only the leader does so, except with GlusterFS."""
 
         async def run() -> None:
             if error := await self._release(wanted.pnn, wanted.address, wanted.storage_addresses):
@@ -97,7 +97,7 @@ class Storage:
         return error
 
     def probe(self) -> None:
-        """Try this host's mounts. `StorageProbed` follows."""
+        """Probe this host's mounts. `StorageProbed` follows."""
 
         async def run() -> None:
             error, mounts = await self._ask("probe")
@@ -125,7 +125,7 @@ class Storage:
         answer = self._ask("release", pnn, address, addresses)
         error, done = await self._in_time(answer)
         if not answer.done():
-            # Otherwise it could release the node after its return.
+            # Otherwise the helper could evict the node after it has rejoined.
             self.stop(error)
         if not error:
             log.warning("the file system has released lost node %d: %s", pnn, done)

@@ -85,12 +85,12 @@ class ConfigurationFiles:
         self._links = links
         self._nodes = running.nodes
         self._addresses = KnownAddresses(running, pnn)
-        #: Each `look` runs in its own thread, but only one at a time may store a file.
+        #: Each `inspect` runs in its own thread, but only one at a time may store a file.
         self._storing = threading.Lock()
         self._known: tuple[tuple[int, ...], Configuration] | None = None
         #: The cluster file that was used last. An administrator may have edited the one on disk since.
         self._used = running.cluster
-        #: During a trial: the file to put back.
+        #: While a change is unconfirmed: the file to roll back to.
         self._previous: PreviousFile | None = None
 
     def nodes(self, *, is_reload: bool) -> tuple[tuple[inputs.NodeAddress, ...], Quorum]:
@@ -180,7 +180,7 @@ class ConfigurationFiles:
                 *self._other_cluster(found, look.nodes),
                 *self._cut_off(found),
             ]
-            # The node could start with these, so they do not hide how it would run.
+            # These errors would not prevent a start, so the report still shows how the node would run.
             mistakes = [
                 *mistakes_of(found),
                 *fixed_addresses(found, {each.address for each in look.public_addresses}),
@@ -204,7 +204,7 @@ class ConfigurationFiles:
         )
 
     def take_step(self, look_id: int, step: TrialStep) -> inputs.ConfigurationSeen:
-        """Begin a trial, or end it: with the present file, or with the one that was used before it."""
+        """Execute a step of commit-confirm: begin a change, confirm it, or roll it back."""
         is_restored, problems = False, ""
         with self._storing:
             previous, self._previous = self._previous, None
@@ -216,18 +216,18 @@ class ConfigurationFiles:
                 elif previous is not None and (is_restored := previous.restore()):
                     self._use(load_kept(self._paths, self._pnn))
             except (ConfigError, OSError) as error:
-                problems = _lines([f"cannot end the trial of '{self._paths.cluster}': {error}"])
+                problems = _lines([f"cannot confirm or roll back '{self._paths.cluster}': {error}"])
         report = ConfigurationReport(_wall_us(), problems=problems).pack()
         if not is_restored:
             return inputs.ConfigurationSeen(look_id, report)
         return inputs.ConfigurationSeen(look_id, report, self.node_names(), tuple(mistakes_of(self._running)))
 
     def _objections(self, look: effects.LookAtConfiguration, found: Configuration) -> list[str]:
-        """Return why a file without mistakes may still not replace the present one."""
+        """Return the reasons why a valid file may not replace the current one."""
         try:
             kept = facts_of(load_kept(self._paths, self._pnn))
         except ConfigError:
-            # Any node may replace a broken file, but not bring other programs than those in use.
+            # Any node may replace a broken file, but it may not change which programs run as root.
             kept = facts_of(self._running)
         else:
             if look.replaces not in ("", kept[FILES]):
@@ -258,7 +258,7 @@ class ConfigurationFiles:
         ]
 
     def _homes_used(self) -> tuple[tuple[str, int], ...]:
-        """Return the home nodes from the files: each takeover run reads them anew, so these are in use."""
+        """Return the home nodes in the files. These are in effect, because each takeover run rereads them."""
         try:
             return self.home_nodes()
         except ConfigError:
@@ -276,7 +276,7 @@ class ConfigurationFiles:
         return load_given(look.text, GIVEN_FILE, self._paths, self._pnn)
 
     def _other_cluster(self, found: Configuration, nodes: Sequence[inputs.NodeAddress]) -> list[str]:
-        """Return problems if the new list would turn running nodes into other ones, or delete this node."""
+        """Return problems if the new list omits or readdresses an existing node, or deletes this one."""
         wanted = {node.pnn: node for node in found.nodes}
         source = found.cluster.source if found.cluster is not None else found.paths.nodes
         problems = []
@@ -303,7 +303,7 @@ class ConfigurationFiles:
         return problems
 
     def _cut_off(self, found: Configuration) -> list[str]:
-        """Return a problem if nodes would lose their link because it is plain."""
+        """Return a problem if requiring TLS would break an unencrypted link."""
         states = self._links()
         if (
             found.settings.link_security is not LinkSecurity.REQUIRE
@@ -334,7 +334,7 @@ class ConfigurationFiles:
             raise ConfigError(f"cannot write '{path}': {error.strerror}") from error
 
     def _use(self, found: Configuration) -> None:
-        """Apply what takes effect at once: script options, node names, and whether links may be plain."""
+        """Apply what takes effect immediately: script options, node names and link security."""
         self._used = found.cluster
         security = found.settings.link_security
         settings = replace(self._running.settings, link_security=security)
@@ -355,7 +355,7 @@ def script_options(options: Iterable[ScriptOption]) -> dict[str, dict[str, str]]
 
 
 def offer_script_options(paths: Paths, configuration: Configuration) -> None:
-    """Write the cluster file's script options for programs that others start. Raises OSError."""
+    """Write the script options to a file, for programs that the daemon does not start. Raises OSError."""
     if configuration.script_options is None:
         paths.cluster_options.unlink(missing_ok=True)
     else:

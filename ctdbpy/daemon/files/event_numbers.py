@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Chooses the number of a run's first event, so that it is above all numbers of earlier runs."""
+"""Chooses the first event number at daemon start, so that event numbers increase across restarts."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Final
 
 log = logging.getLogger("ctdbpy.daemon")
 
-#: No run has as many events as this.
+#: An upper bound for the number of events between two restarts.
 RUN_MAX: Final = 10**9
 
 
 def first_number(state: Path, pnn: int, now_us: int) -> int:
-    """The number for the first event. It follows the clock, and the last run if the clock was set back.
+    """Return the first event number: the time, or a higher number if the clock was set back.
 
     now_us: microseconds since 1970. Programs in JavaScript read such numbers without a rounding error.
     """

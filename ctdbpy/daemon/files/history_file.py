@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The file with the histories of this node's persistent databases, and the kept copies beside it.
+"""The history file of this node's persistent databases, and the copies that recoveries have set aside.
 
-It lies in the directory of the databases, so that it is lost and restored together with them.
+It is in the directory of the databases, so that it is lost and restored together with them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class HistoryFile:
     """This node's history file. `write` and `list_kept` wait for the disk: call them in a thread."""
 
     def __init__(self, directory: Path, pnn: int) -> None:
-        # Hidden, because scripts take each file in this directory for a database.
+        # Hidden, because scripts treat each file in this directory as a database.
         self.path = directory / f".history.{pnn}"
 
     def read(self) -> str:

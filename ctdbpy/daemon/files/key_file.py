@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Keeps the cluster keys of a running daemon the same as its key file, which can change at any time.
+"""Keeps the daemon's cluster keys in sync with the key file, which can change at any time.
 
-If a changed file cannot be used, the daemon goes on with the keys that it has. Nothing here logs a secret,
-and no answer to a program contains one.
+If a changed file is not usable, the daemon keeps its current keys. Secrets never appear in the log or in
+replies to clients.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ from ctdbpy.wire.cluster_keys import ClusterKey, keys_text, order, parse_keys
 
 log = logging.getLogger("ctdbpy.daemon")
 
-#: The directory of the file may not exist yet. Look for it at this interval.
+#: The file's directory may not exist yet. Poll for it at this interval.
 LOOK_S: Final = 30.0
-#: A file that was just made may still get its content, owner and mode.
+#: Wait after a change: a new file may not have its content, owner and mode yet.
 SETTLE_S: Final = 0.2
 
 
 class KeyFile:
     """Reads, watches and replaces the key file.
 
-    use: Called with the keys whenever they change. step: Gives the core an input.
+    on_keys: Called with the keys whenever they change. step: Gives the core an input.
     is_secure: True if the links with a node are secure in both directions, so that it may get the keys.
     """
 
@@ -63,7 +63,7 @@ class KeyFile:
         self._take(*await asyncio.to_thread(self._read))
 
     def begin(self) -> None:
-        """Tell the core, which runs now, what was loaded."""
+        """Report the loaded keys to the core, once that has started."""
         self._tell()
 
     def stop(self) -> None:
@@ -77,7 +77,7 @@ class KeyFile:
             self._inotify = None
 
     def give(self, effect: effects.GiveKeys) -> None:
-        """Give another node the keys, if they stay secret on the way."""
+        """Hand the keys to the core for another node, but only if the link to that node uses TLS."""
         if not self._is_secure(effect.pnn):
             answer = inputs.KeysGiven(
                 effect.give_id, error="the link is not secure, so they do not go over it"
@@ -181,7 +181,7 @@ class KeyFile:
         replace_file(Path(os.path.realpath(self._path)), keys_text(keys).encode(), MODE)
 
     def _chosen(self, effect: effects.ChangeKeys) -> tuple[ClusterKey, ...]:
-        """Return the wanted keys. Raises ConfigError."""
+        """Return the requested keys. Raises ConfigError."""
         known = {key.id: key for key in self._keys}
         if effect.text:
             given = parse_keys(effect.text.decode(errors="replace"), "the keys of another node")

@@ -30,7 +30,7 @@ class KnownAddresses:
         self._known = {each.address for each in configuration.public_addresses}
 
     def begin(self) -> None:
-        """Note the addresses of this run. Raises HostError if the host would lose one of its own."""
+        """Record the addresses of this run. Raises HostError if the host would lose one of its own."""
         try:
             before = set(self._path.read_text(errors="replace").split())
         except OSError:
@@ -41,7 +41,7 @@ class KnownAddresses:
             self._write()
 
     def add(self, addresses: Iterable[PublicAddress]) -> None:
-        """Note addresses that the node is about to use. Waits for the disk."""
+        """Record addresses that the node is about to use. Waits for the disk."""
         # One that is on the host already is the host's own, and the node refuses it.
         if new := {each for each in {one.address for one in addresses} - self._known if not host_has(each)}:
             self._known |= new

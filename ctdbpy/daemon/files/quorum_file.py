@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The file that keeps the quorum agreement, so that it still binds this node after a restart."""
+"""Stores the quorum configuration, so that it still binds this node after a restart."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ _HEAD: Final = (
 
 
 class AgreementFile:
-    """This node's agreement file. It names the node's address: a file copied from another node is ignored."""
+    """This node's quorum file. It names the node's address: a file copied from another node is ignored."""
 
     def __init__(self, state: Path, pnn: int, address: str) -> None:
         self.path = state / f"quorum.{pnn}"
         self._address = address
 
     def read(self) -> Agreement | None:
-        """Return the agreement, or None if there is no valid one. Logs why a file is ignored."""
+        """Return the configuration, or None if there is no valid one. Logs why a file is ignored."""
         try:
             lines = [line for line in self.path.read_text().splitlines() if not line.startswith("#")]
         except FileNotFoundError:
             return None
         except (OSError, UnicodeDecodeError) as error:
-            log.warning("cannot use '%s', the next recovery writes it anew: %s", self.path, error)
+            log.warning("cannot use '%s', the next recovery rewrites it: %s", self.path, error)
             return None
         address, text = (*lines, "", "")[:2]
         agreement = parse_agreement(text)
         if agreement is None:
-            log.warning("'%s' is damaged; the next recovery writes it anew", self.path)
+            log.warning("'%s' is damaged; the next recovery rewrites it", self.path)
         elif address != self._address:
             log.warning("ignoring '%s': it belongs to the node at %s, not to this one", self.path, address)
             return None

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The cluster file from before a change that is on trial. It is on disk, because the change may end the host.
+"""The previous cluster file during an unconfirmed change. It is on disk, so that it survives a reboot.
 
-It lies beside the cluster file, and its name has the digest of the file on trial. So a file that was edited
-since is not replaced, and a rollback is a rename, which works on a full disk. It is empty if the node used
-upstream's files. The daemon that made it holds a lock on it.
+The copy is next to the cluster file, and its name contains the digest of the unconfirmed file. So a file that
+was edited since is not replaced, and a rollback is a rename, which works on a full disk. The copy is empty if
+the node used upstream's files. The daemon that created it holds a lock on it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _BEFORE: Final = ".before-"
 
 
 class PreviousFile:
-    """What to put back in place of the cluster file. All methods raise OSError."""
+    """The content that a rollback restores. All methods raise OSError."""
 
     def __init__(self, cluster: Path, text: str) -> None:
         self._path = Path(os.path.realpath(cluster))
@@ -31,21 +31,21 @@ class PreviousFile:
         self._locked: list[BinaryIO] = []
 
     def save(self, coming: bytes, mode: int) -> None:
-        """Write it to disk. Call this before the cluster file becomes `coming`."""
+        """Write the copy. Call this before the cluster file is replaced with `new_content`."""
         copy = _copy_for(self._path, coming)
         replace_file(copy, self._text.encode(), mode)
         self._locked.append(copy.open("rb"))
         fcntl.flock(self._locked[-1], fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def restore(self) -> bool:
-        """Put it back. Returns False if no file was stored, or another one is there by now."""
+        """Roll back. Returns False if no file was stored, or if it has been changed since."""
         try:
             return _restore(self._path)
         finally:
             self.discard()
 
     def discard(self) -> None:
-        """The file on trial stays."""
+        """Delete the copy, and keep the current cluster file."""
         locked, self._locked = self._locked, []
         for file in locked:
             with file:
@@ -55,7 +55,7 @@ class PreviousFile:
 
 
 def restore_at_start(cluster: Path) -> list[str]:
-    """Roll back a change during whose trial the daemon has ended. Returns warnings for the log."""
+    """Roll back a change that was unconfirmed when the daemon exited. Returns warnings for the log."""
     path = Path(os.path.realpath(cluster))
     copies = list(path.parent.glob(f"{path.name}{_BEFORE}*"))
     try:

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The process that holds the node's public addresses on this host, and removes them when the daemon ends.
+"""The process that holds the node's public addresses on this host, and removes them when the daemon exits.
 
-Started as `python -m ctdbpy.daemon.helpers.address_helper FD`; FD is one end of a stream socket pair. A request to the
-kernel may have to wait while other programs change the network, and the daemon's loop must not wait for that.
+Started as `python -m ctdbpy.daemon.helpers.address_helper FD`; FD is one end of a stream socket pair. A
+request to the kernel may have to wait while other programs change the network, and the daemon's loop must not
+wait for that.
 
-This process removes all addresses that it has put as soon as the socket closes. It silences them when the
-daemon's lease ends, which a paused daemon cannot notice, and only the daemon lets them answer again. If this
-process is paused too, the kernel silences them (`host.ip.dead_man_switch`).
+This process removes all its addresses as soon as the socket closes. When the lease expires, which a paused
+daemon cannot notice, it silences them: they stay assigned, but their packets are dropped until the daemon
+resumes them. If this process is paused too, the kernel silences them (`host.ip.dead_man_switch`).
 
 Lines from the daemon                                   answers
 put ID ADDRESS PREFIX INTERFACE                         `done ID`, or `done ID TEXT` with the error
@@ -64,11 +65,11 @@ READ_BYTES: Final = 1 << 18
 SEEN_DELAY_S: Final = 0.01
 #: If the daemon reads slowly, or the kernel gives no list, the report is tried again after this time.
 LATER_S: Final = 1.0
-#: While this much waits to be sent, lines for the log are dropped.
+#: While this many bytes are unsent, log lines are dropped.
 UNSENT_BYTES_MAX: Final = 1 << 20
 #: At most this many connections are reported in one line.
 ENDED_MAX: Final = 100
-#: The index, in words of 8 bytes, of the time in the shared memory until which the node may hold addresses.
+#: The index of the lease's expiry time in the shared page, in 8-byte words.
 _HOLD_UNTIL: Final = 3
 _MICRO: Final = 1_000_000
 
@@ -90,7 +91,7 @@ class Lease:
         self._page = memoryview(page).cast("q")
 
     def want(self, grace_us: int | None) -> None:
-        """Need no lease (None), or need one. The guard writes the first within `grace_us` from now."""
+        """Require a lease, or none if `grace_us` is None. The guard has `grace_us` to write the first."""
         if grace_us is not None and not self._is_wanted:
             self._granted_us = _now_us() + grace_us
         self._is_wanted = grace_us is not None
@@ -105,7 +106,7 @@ class Lease:
 
 
 class Helper:
-    """Serves one daemon until that ends."""
+    """Serves one daemon until it exits."""
 
     def __init__(self, connection: socket.socket) -> None:
         """Raises HostError."""
@@ -125,7 +126,7 @@ class Helper:
         self._listener: TakeoverListener | None = None
         self._poll = select.poll()
         self._shortened = -1
-        #: The addresses that were put here, with their interfaces.
+        #: The addresses that were added here, with their interfaces.
         self._held: dict[bytes, str] = {}
         self._told = ""
         self._tell_s: float | None = 0.0
@@ -169,7 +170,7 @@ class Helper:
             self._wake_the_last()
 
     def _wake_the_last(self) -> None:
-        """Wake the clients of the removed addresses: perhaps no other node knows of them."""
+        """Send the remaining tickles before exiting: no other node may know these clients."""
         timer = select.poll()
         while (due_s := self._announcer.deadline_s) is not None:
             timer.poll(max(0.0, due_s - time.monotonic()) * 1000 + 1)
@@ -212,7 +213,7 @@ class Helper:
                 self._poll.unregister(each)
             self._listener.close()
             self._listener = None
-        # The lease may have ended again while the daemon's line was under way.
+        # The lease may have expired again since the daemon sent its request.
         self._look_at_lease()
         self._filter_packets()
 
@@ -239,7 +240,7 @@ class Helper:
             return set()
 
     def _look_for_rivals(self, now_s: float, ready: list[int]) -> None:
-        """Report other machines that answer for an address held here, and those that do so no more."""
+        """Report when another host starts or stops answering ARP for an address held here."""
         if self._rivals is None:
             return
         # Another machine may well have an address that is silent here.
@@ -267,13 +268,13 @@ class Helper:
             except HostError as error:
                 self._log(str(error))
         if held and self._host.can_destroy:
-            # The daemon is dead or paused, so perhaps no other node knows of these clients: wake them.
+            # The daemon is dead or paused, so perhaps no other node knows of these clients: tickle them.
             self._announcer.wake_later(time.monotonic(), self._end_orphans(*held))
 
     # -- requests of the daemon -----------------------------------------------------------------
 
     def _take(self) -> bool:
-        """Carry out what has arrived. Returns False when the daemon is gone."""
+        """Execute the received requests. Returns False if the daemon is gone."""
         try:
             data, descriptors, _flags, _address = socket.recv_fds(self._connection, READ_BYTES, 2)
         except (BlockingIOError, InterruptedError):
@@ -294,7 +295,7 @@ class Helper:
             try:
                 self._do(verb, words, removed)
             except (ValueError, OSError) as error:
-                # Only log it: if this process ended, all public addresses of this host would go with it.
+                # Only log it: if this process exited, all public addresses of this host would go with it.
                 self._log(f"ignored a line of the daemon that is not valid: {line!r}: {error}")
         self._removed(removed)
         return True
@@ -375,7 +376,7 @@ class Helper:
                 return
         else:
             self._send(f"done {deed}")
-        # An address that was put only in part must be removed with the others, too.
+        # Track a partly added address too, so that it is removed with the others.
         self._held[address] = interface
 
     def _remove(self, deed: str, address: bytes, interface: str, removed: list[tuple[str, bytes]]) -> None:
@@ -396,7 +397,7 @@ class Helper:
             self._send(f"done {deed}")
 
     def _removed(self, removed: list[tuple[str, bytes]]) -> None:
-        """End the connections of all removed addresses in one go: this looks at all sockets of the host."""
+        """Kill the connections of all removed addresses together, because that scans all sockets."""
         if removed and self._host.can_destroy:
             self._end_orphans(*(address for _deed, address in removed))
         for deed, _address in removed:
@@ -405,7 +406,7 @@ class Helper:
 
     def _announce(self, address: bytes, interface: str, connections: tuple[Ends, ...]) -> None:
         if self._listener is not None:
-            # Announcements pass no packet filter.
+            # Announcements would bypass the packet filter and break the silence.
             return
         try:
             link = self._host.link(interface)
@@ -422,7 +423,7 @@ class Helper:
             return []
 
     def _end_orphans(self, *addresses: bytes) -> tuple[Ends, ...]:
-        """End the connections of removed addresses. Their clients get no packet; the next node wakes them."""
+        """Kill the connections of removed addresses. Clients get no RST; the next node tickles them."""
         ended = tuple(
             Ends(each.address, each.port, each.client, each.client_port)
             for each in self._end_connections(*addresses)
@@ -499,7 +500,7 @@ def _now_us() -> int:
 
 def main() -> None:
     """Serve the socket; its descriptor is the only argument."""
-    # End only when the socket closes. A signal to the whole group ends the daemon, and that closes it.
+    # Exit only when the socket closes. A signal to the whole group stops the daemon, which closes it.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     with socket.socket(fileno=int(sys.argv[1])) as connection:

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The process that holds a lock on a file of the cluster file system, so that the daemon never waits for it.
 
-Started as `python -m ctdbpy.daemon.helpers.lock_helper FD` before it is needed; FD is one end of a stream socket pair.
-The lock is an fcntl lock on the file's first byte, like that of upstream's helper, so they exclude each
-other.
+Started as `python -m ctdbpy.daemon.helpers.lock_helper FD` before it is needed; FD is one end of a stream
+socket pair. The lock is an fcntl lock on the file's first byte, like that of upstream's helper, so they
+exclude each other.
 
 Lines from the daemon                       answers
 take SLOW HANG STALL PATH                   `0 [VALUE]` held, `1` another process has it, `3 TEXT` error
@@ -40,12 +40,12 @@ from collections.abc import Iterator
 from typing import Final
 
 CHECK_INTERVAL_S: Final = 1.0
-#: How often the holder checks these time limits.
+#: How often the holder checks its timeouts.
 TICK_S: Final = 0.25
-#: A longer tick counts as this much, so that after a pause of the whole host nothing seems to be late.
+#: A tick counts as at most this long, so that a pause of the whole host causes no timeout.
 TICK_S_MAX: Final = 1.0
 LINE_BYTES_MAX: Final = 8192
-#: If the file is replaced while it is being locked, the new one is locked; this often at most.
+#: If the file is replaced while it is being locked, retry with the new one, up to this many times.
 TRIES: Final = 5
 
 HELD: Final = "0"
@@ -66,7 +66,7 @@ class Failure(Exception):
 
 
 def take(path: str) -> int | None:
-    """Make the file if needed, and lock it. Returns its descriptor, None if it is locked. Raises Failure."""
+    """Open or create the file, and lock it. Returns its fd, None if contended. Raises LockFileError."""
     for _ in range(TRIES):
         fd = _open(path, os.O_RDWR | os.O_CREAT)
         try:
@@ -87,7 +87,7 @@ def take(path: str) -> int | None:
 
 
 def is_free(path: str) -> bool:
-    """Return whether the lock is free, without getting in the way of a node that takes it. Raises Failure.
+    """Return whether the lock is free, without disturbing a node that acquires it. Raises LockFileError.
 
     Makes the file if it is missing. Locks on a file that was removed do not count, because it is another
     file.
@@ -125,7 +125,7 @@ def write_value(fd: int, value: int) -> str:
 
 
 def check(path: str, identity: tuple[int, int]) -> None:
-    """Use the file in a way that works only if its file system works. Raises Failure.
+    """Use the file in a way that works only if its file system works. Raises LockFileError.
 
     Do not call this in the process that holds the lock: closing any descriptor of the file would release it.
     """
@@ -145,7 +145,7 @@ def check(path: str, identity: tuple[int, int]) -> None:
 
 
 def serve(connection: socket.socket) -> None:
-    """Carry out the daemon's lines until one has taken the lock or the socket closes."""
+    """Execute the daemon's requests until one has acquired the lock or the socket closes."""
     for line in _lines(connection):
         verb, _, rest = line.partition(" ")
         answer = ""
@@ -239,7 +239,7 @@ def _start_checker(path: str, fd: int, connection: socket.socket) -> tuple[int, 
         connection.close()
         _check_on(path, fd, identity, theirs)
     finally:
-        # Even after an error, this process must not go on with the parent's code.
+        # Even after an error, this process must not continue with the parent's code.
         os._exit(0)
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A helper process with the socket to it, and when a helper that has ended is started again."""
+"""A helper process, the socket to it, and the backoff for its restarts."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ log = logging.getLogger("ctdbpy.daemon")
 
 READ_BYTES: Final = 1 << 16
 PIECES_MAX: Final = 64
-#: Waits before successive restarts. After a run of at least the last wait, the first one applies again.
+#: Delays before successive restarts. The backoff is reset once a helper has run as long as the last delay.
 WAITS_S: Final = (0.0, 0.1, 0.5, 2.0, 5.0)
 
 
@@ -42,7 +42,7 @@ class HelperSocket:
 
     @property
     def is_behind(self) -> bool:
-        """True while the process has not taken all that was sent."""
+        """True while data is queued because the process reads slowly."""
         return bool(self._unsent)
 
     @property
@@ -58,17 +58,17 @@ class HelperSocket:
         *,
         read_bytes: int = READ_BYTES,
     ) -> None:
-        """Begin to read from the process.
+        """Start to read from the process.
 
-        on_end: Called when the process has ended, with the reason. It has to call `close`. on_caught_up:
-        Called when the process has taken everything, after it was behind.
+        on_exit: Called with the reason when the process has exited. It has to call `close`. on_drained:
+        Called when a backlog has been sent completely.
         """
         self._on_data, self._on_end, self._on_caught_up = on_data, on_end, on_caught_up
         self._read_bytes = read_bytes
         self._loop.add_reader(self.socket.fileno(), self._readable)
 
     def send(self, *pieces: bytes | bytearray | memoryview) -> None:
-        """Send this as soon as the process can take it. Does nothing after `close`."""
+        """Send the data, or queue it if the socket is full. Does nothing after `close`."""
         if self._is_closed:
             return
         is_waiting = bool(self._unsent)
@@ -77,7 +77,7 @@ class HelperSocket:
             self._write()
 
     def send_soon(self, *pieces: bytes) -> None:
-        """As `send`, but together with all else of this turn of the loop: the process is woken only once."""
+        """Like `send`, but batched until the next loop iteration, so that the process wakes only once."""
         if self._is_closed:
             return
         if not self._unsent:
@@ -104,7 +104,7 @@ class HelperSocket:
             self._loop.add_reader(self.socket.fileno(), self._readable)
 
     def close(self, *, kill: bool) -> None:
-        """Close the socket. The process notices that, and ends by itself unless it is killed at once."""
+        """Close the socket. The process notices that, and exits by itself unless it is killed at once."""
         if self._is_closed:
             return
         self._is_closed = True
@@ -116,7 +116,7 @@ class HelperSocket:
             self._kill()
 
     def _write(self) -> bool:
-        """Send what the socket takes. Returns True if that was everything."""
+        """Send as much as the socket accepts. Returns True if nothing is left."""
         try:
             while self._unsent:
                 sent = self.socket.sendmsg(islice(self._unsent, PIECES_MAX))
@@ -145,7 +145,7 @@ class HelperSocket:
         except (BlockingIOError, InterruptedError):
             return
         except ConnectionResetError:
-            # The process ended before it had read everything that was sent to it.
+            # The process exited before it had read everything that was sent to it.
             data = b""
         except OSError as error:
             self._on_end(os.strerror(error.errno or 0))
@@ -156,11 +156,11 @@ class HelperSocket:
             self._on_end("its process is gone")
 
     def _fail(self, error: OSError) -> None:
-        """Report the end from the loop: the caller of `send` does not expect a callback."""
+        """Report the failure from the loop: the caller of `send` does not expect a callback."""
         self._loop.call_soon(self._end, os.strerror(error.errno or 0))
 
     def _end(self, reason: str) -> None:
-        # What the process has said before its end may explain it.
+        # Deliver the process's last messages first: they may explain its exit.
         while not self._is_closed:
             try:
                 data = self.socket.recv(self._read_bytes)
@@ -190,7 +190,7 @@ class HelperProcess(HelperSocket):
 
 
 class Restarts:
-    """Starts a helper again that has ended: the first time at once, then after longer and longer waits."""
+    """Restarts a helper that has exited: the first time immediately, then with growing delays."""
 
     def __init__(self, start: Callable[[], None]) -> None:
         """Use `start`, which raises HostError if the helper cannot be started."""
@@ -201,11 +201,11 @@ class Restarts:
         self._failures = 0
 
     def started(self) -> None:
-        """The helper runs from now on."""
+        """Record that the helper has started."""
         self._started_s = self._loop.time()
 
     def ended(self) -> float:
-        """Start the helper again later. Returns after how many seconds."""
+        """Schedule a restart. Returns its delay in seconds."""
         if self._loop.time() - self._started_s >= WAITS_S[-1]:
             self._failures = 0
         wait_s = WAITS_S[min(self._failures, len(WAITS_S) - 1)]
@@ -214,7 +214,7 @@ class Restarts:
         return wait_s
 
     def stop(self) -> None:
-        """Do not start it again."""
+        """Cancel a pending restart."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A helper process that works without free memory, as the daemon sees it.
+"""The daemon's interface to a helper that keeps working when the host is out of memory.
 
-It gets orders and answers them through memory that both have from the start (`daemon.helpers.fencer.shared_memory`). It is started
-again when it ends.
+Requests and replies go through preallocated memory (`helpers.fencer.shared_memory`). A helper that exits is
+restarted.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ from ctdbpy.host.process.children import Child, Children
 
 log = logging.getLogger("ctdbpy.daemon")
 
-#: A process that ends is started again after this time.
+#: A process that exits is restarted after this time.
 AGAIN_S: Final = 1.0
-#: After an order's time limit, the process has this much more time to answer.
+#: After a request's timeout, the process has this much more time to reply.
 HANGS_S: Final = 2.0
 
 
@@ -73,12 +73,12 @@ class ReservedProcess:
         return self._child.pid if self._child is not None else None
 
     def start(self, hello: Message, descriptors: Sequence[int] = ()) -> None:
-        """Run a process that begins with this message. The descriptors stay the caller's."""
+        """Start the process and send it `hello`. The caller keeps ownership of the descriptors."""
         self._hello, self._descriptors = hello, descriptors
         self._start()
 
     def stop(self, reason: str, *, kills: bool = True) -> None:
-        """End the process. `kills`: at once, not when it notices. Orders are answered with the reason."""
+        """Stop the process, and fail pending requests. Without `kill` it exits when it sees EOF."""
         self._hello = None
         self._close(reason, kills=kills)
 
@@ -91,9 +91,9 @@ class ReservedProcess:
         *,
         kills: bool = True,
     ) -> Answer:
-        """Use a device. `on_begin` gets a function that ends the order, which is then answered at once.
+        """Send a request to a device. `register_cancel` gets a function that cancels the request.
 
-        kills: a process that does not answer in time hangs, and is started anew.
+        kill: if the process does not reply in time, kill and restart it.
         """
         if self._socket is None and self._hello is not None:
             self._start()
@@ -120,7 +120,7 @@ class ReservedProcess:
     def send(self, message: Message) -> None:
         """Send a message if the process runs."""
         if self._orders is not None and not self._orders.write(pack(message)):
-            self._ended("it does not read its orders")
+            self._ended("it does not read its requests")
 
     def _give_up(self, number: int) -> None:
         if number in self._waiting and self._socket is not None:

@@ -22,7 +22,7 @@ log = logging.getLogger("ctdbpy.daemon")
 def keep_own_build(directories: Iterable[Path]) -> Callable[[], None]:
     """Make all helpers run this daemon's release, even after an upgrade. Returns the function that cleans up.
 
-    Lock the pid file before: no other daemon may use these directories.
+    Lock the pid file first: no other daemon may use these directories.
     """
     try:
         build = OwnBuild.keep(directories)

@@ -25,7 +25,7 @@ def replace_file(path: Path, data: bytes, mode: int) -> None:
 
 
 def put_in_place(draft: Path, path: Path) -> None:
-    """Give a finished file its name, on the same file system. Raises OSError."""
+    """Sync a file and rename it within its file system. Raises OSError."""
     sync(draft)
     draft.replace(path)
     sync(path.parent)

@@ -16,7 +16,7 @@ RUN_MODE = 0o755
 
 
 def ensure_directories(paths: Iterable[Path], mode: int = STATE_MODE) -> tuple[str, ...]:
-    """Make each missing directory (and its parents, with mode 0755), and check the others.
+    """Create each missing directory (and its parents, with mode 0755), and check the others.
 
     Returns a note for each new directory. Raises HostError with a line for each one that cannot be used: it
     is no directory, belongs to another user, others may write to it, or the daemon may not.
@@ -38,7 +38,7 @@ def ensure_directories(paths: Iterable[Path], mode: int = STATE_MODE) -> tuple[s
 
 
 def _make(path: Path, mode: int) -> bool:
-    """Make a directory; returns False if it exists. Uses chmod, because the umask limits mkdir."""
+    """Create a directory; returns False if it exists. Uses chmod, because the umask limits mkdir."""
     try:
         path.lstat()
         return False

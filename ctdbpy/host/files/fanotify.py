@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Tells which inodes of a file system are changed through this computer's kernel.
+"""Reports which inodes of a file system are changed through this host's kernel.
 
 One mark covers the whole file system. So it also sees NFS servers, which open files by handle alone.
 
@@ -25,7 +25,7 @@ _AT_EMPTY_PATH: Final = 0x1000
 
 #: Of `fanotify_event_metadata`: the length of the event, the length of this header, and the mask.
 _EVENT: Final = struct.Struct("=I2xHQ")
-#: In `fanotify_event_info_fid`, a header and the id of the file system stand before the `file_handle`.
+#: In `fanotify_event_info_fid`, a header and the id of the file system precede the `file_handle`.
 _HANDLE_AT: Final = 12
 _HANDLE_BYTES_MAX: Final = 128
 _EVENT_BYTES_MAX: Final = 256
@@ -51,7 +51,7 @@ class Fanotify:
             self.close()
             raise
         self._buffer = bytearray(_READ_BYTES)
-        #: Inodes by handle. On a cluster file system, each look at an inode may cost a lock.
+        #: Inodes by handle. On a cluster file system, each stat may cost a lock.
         self._known: dict[bytes, int] = {}
 
     def fileno(self) -> int:

@@ -80,7 +80,7 @@ class Inotify:
         return watch
 
     def events(self) -> Iterator[Change]:
-        """Take the oldest changes. The descriptor stays readable if there are more."""
+        """Read the oldest changes. The descriptor stays readable if there are more."""
         with suppress(BlockingIOError):
             data, at = os.read(self._fd, _READ_BYTES), 0
             while at < len(data):

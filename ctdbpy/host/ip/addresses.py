@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The addresses on this host's interfaces: lists them, puts them and removes them.
+"""Lists, adds and removes the addresses on this host's interfaces.
 
-After each change everything is listed anew, because the kernel's events are only used as a hint that
-something has changed.
+Netlink events serve only as a hint that something has changed: after each one, everything is listed again.
 
 Source: ip-sysctl of Linux' documentation; docs/reference 4.3 (10.interface), 7.14.
 """
@@ -73,11 +72,11 @@ class HostAddresses:
         return self._events.fileno()
 
     def take_events(self) -> None:
-        """Take the kernel's events. If there are any, the last snapshot is out of date."""
+        """Read the kernel's events. If there are any, the last snapshot is out of date."""
         self._is_stale |= netlink.drain(self._events)
 
     def look(self) -> HostSnapshot:
-        """Return the present state, as far as events have been taken. Raises HostError."""
+        """Return the state as of the last `drain_events`. Raises HostError."""
         if self._is_stale:
             try:
                 links = netlink.links(self._route)
@@ -105,14 +104,15 @@ class HostAddresses:
         return address in self._sight.addresses
 
     def put(self, address: bytes, prefix: int, interface: str, public: Collection[bytes]) -> None:
-        """Put the address on this interface, and remove it from all others. Raises HostError.
+        """Add the address to this interface, and remove it from all others. Raises HostError.
 
         `public`: the public addresses that this host has already.
         """
         link = self.link(interface)
         self._prepare(link)
-        # Connections that this host makes must not begin at an address that can move. The kernel sees to that
-        # for IPv4. Without a fixed address here, it would prefer one of another network to a deprecated one.
+        # Outgoing connections must not use a public address as their source. The kernel ensures that for
+        # IPv4. For IPv6 the address is marked deprecated, but only if the link has a fixed address: otherwise
+        # the kernel would prefer a source on another network.
         is_deprecated = len(address) == 16 and self._has_fixed_ipv6(link, {address, *public})
         with netlink.open_events(netlink.IPV6_ROUTES) as routes:
             self._put(InterfaceAddress(address, prefix, link.index), interface, is_deprecated=is_deprecated)
@@ -154,7 +154,7 @@ class HostAddresses:
         try:
             while not netlink.is_local(self._route, address):
                 if not poll.poll(max(0.0, until_s - time.monotonic()) * 1000):
-                    # The address has been put all the same.
+                    # The address has been added anyway.
                     return
                 netlink.drain(routes)
         except OSError as error:
@@ -165,7 +165,7 @@ class HostAddresses:
 
         Returns whether no interface has it now. Raises HostError.
         """
-        # Another program may have put the address since the last snapshot.
+        # Another program may have added the address since the last snapshot.
         sight = self.look()
         if not self.carries(address):
             self._is_stale = True
@@ -180,10 +180,9 @@ class HostAddresses:
         return not left
 
     def end_connections(self, addresses: Collection[bytes], sender: RawSender | None) -> list[TcpSocket]:
-        """End the TCP connections at these addresses, and return them. Raises HostError.
+        """Kill the TCP connections at these addresses, and return them. Raises HostError.
 
-        Clients get a packet about it only if the address is still on this host. Without `can_destroy` it has
-        to be.
+        Clients get a RST only if the address is still on this host. Without `can_destroy`, it must be.
         """
         try:
             found = connections.list_sockets(self._diag, addresses)
@@ -219,7 +218,7 @@ class HostAddresses:
         return self._sight.addresses.get(address, ())
 
     def _note(self, address: bytes, standing: tuple[InterfaceAddress, ...]) -> None:
-        """Note a change made here: the next one may follow before the kernel's event arrives."""
+        """Record our own change: the next one may follow before the kernel's event arrives."""
         if standing:
             self._sight.addresses[address] = standing
         else:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Announces public addresses: neighbours learn where an address is now, and its clients are woken.
+"""Announces public addresses: neighbours learn where an address is now, and its clients get tickle ACKs.
 
 IPv4 uses gratuitous ARP (request and reply), IPv6 unsolicited neighbour advertisements. Each is sent three
 times: networks lose packets, switches are slow to learn, and this host may not be ready when the first
@@ -49,7 +49,7 @@ class Ends(NamedTuple):
 
 class _Announcement:
     def __init__(self, link: Link | None, connections: tuple[Ends, ...], due_s: float) -> None:
-        #: None if the address has left this host. Then only its clients are woken.
+        #: None if the address has left this host. Then only its clients are tickled.
         self.link = link
         self.connections = connections
         self.due_s = due_s
@@ -87,7 +87,7 @@ class Announcer:
         return min((each.due_s for each in self._running.values()), default=None)
 
     def announce(self, now_s: float, address: bytes, link: Link, connections: tuple[Ends, ...]) -> str:
-        """Announce an address now and two more times. Returns what went wrong this time, or ""."""
+        """Announce an address now and two more times. Returns the error this time, or ""."""
         if self._sender is None:
             missing, self._missing = self._missing, ""
             return missing
@@ -96,7 +96,7 @@ class Announcer:
         return self._send(now_s, address, announcement)
 
     def ask_for(self, address: bytes, link: Link) -> str:
-        """Ask the network if another machine has an IPv4 address. Returns what went wrong, or ""."""
+        """Probe whether another host has an IPv4 address. Returns the error, or ""."""
         own, hardware = link.hardware_address, link.hardware
         if self._sender is None or len(own) != _HARDWARE_BYTES.get(hardware, 0):
             return ""
@@ -108,7 +108,7 @@ class Announcer:
         return ""
 
     def wake_later(self, now_s: float, connections: tuple[Ends, ...]) -> None:
-        """Wake an address's clients three times, beginning when another node may have the address."""
+        """Tickle an address's clients three times, beginning when another node may have the address."""
         if self._sender is not None and connections:
             self._running[_GONE] = _Announcement(None, connections, now_s + ELSEWHERE_S)
 
@@ -117,12 +117,12 @@ class Announcer:
         self._running.pop(address, None)
 
     def send_due(self, now_s: float) -> list[str]:
-        """Send what is due by now. Returns what went wrong."""
+        """Send what is due by now. Returns the error."""
         due = [(address, each) for address, each in self._running.items() if each.due_s <= now_s]
         return [error for address, each in due if (error := self._send(now_s, address, each))]
 
     def tickle(self, connections: Iterable[Ends]) -> str:
-        """Wake these clients with tickles. Returns why the last failure happened, or ""."""
+        """Send tickle ACKs to these clients. Returns the last error, or ""."""
         trouble = ""
         if self._sender is None:
             return trouble
@@ -131,7 +131,7 @@ class Announcer:
                 self._sender.send(raw_packets.tickle(*each), each.client)
             except OSError as error:
                 client = text_of(each.client)
-                trouble = f"cannot wake client '{client}' port {each.client_port}: {error.strerror}"
+                trouble = f"cannot tickle client '{client}' port {each.client_port}: {error.strerror}"
         return trouble
 
     def _send(self, now_s: float, address: bytes, announcement: _Announcement) -> str:

@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Separates clients from an address that is about to move, at a moment when none of their requests is open.
+"""Drains the connections of an address that is about to move, so that no request is in flight.
 
-If a client's connection breaks, the client cannot know whether its last request was carried out. Its programs
+If a client's connection breaks, the client cannot know whether its last request was executed. Its programs
 then fail, or do the same thing twice. Nothing can keep a client from sending requests, but while it waits for
 an answer it sends none. So a planned move has two steps:
 
     hold    Hold answers back until every request has one. Now each busy client waits for an answer. Its
-            further requests are not let in: the kernel discards answers if requests are left unread.
-    (Then programs are told that the address leaves, and close their connections.)
-    part    Let the answers go, each with the end of its connection right behind it.
+            further requests are dropped: the kernel discards answers if requests are left unread.
+    (Then the servers are told that the address is released, and close their connections.)
+    release Send the held answers, each followed directly by the FIN of its connection.
 
-The client gets both at once and has no open request. It connects again, and reaches the next node, because no
-new connection is let in here. Rules of nftables do all this. They expire by themselves if this process dies.
+The client gets both together and has no request in flight. It reconnects and reaches the next node, because
+new connections are dropped here. nftables rules do all this. They expire if this process dies.
 
 Source: tcp(7) and Linux' uapi headers inet_diag.h, tcp.h. The kernel tells how many bytes a program has not
 read, how many the client has not acknowledged, and how long ago data went each way.
@@ -32,13 +32,13 @@ from ctdbpy.host.ip.connections import FAMILY
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.ip.nftables import Nftables
 
-#: Time limits for programs to answer, for programs to close, and for answers to arrive. The kernel repeats
-#: lost packets after 0.2 to 0.5 s.
+#: Timeouts for servers to reply, for servers to close, and for replies to arrive. The kernel retransmits lost
+#: packets after 0.2 to 0.5 s.
 _HOLD_LIMIT_S: Final = 2.0
 _CLOSE_LIMIT_S: Final = 1.0
 _SEND_LIMIT_S: Final = 2.0
-#: The kernel does not report when a program has answered. So look at this interval, or at four times the
-#: duration of a look if that is longer.
+#: The kernel does not report when a server has replied. So poll at this interval, or at four times the
+#: duration of a poll if that is longer.
 _LOOK_S: Final = 0.005
 _LOOK_PART: Final = 4
 #: A client that waits for an answer, and has sent nothing for this long, sends no more.
@@ -79,7 +79,7 @@ _BY_FAMILY: Final = 20
 _REQUEST: Final = struct.Struct("=BBBxI")
 _TCP_INFO: Final = 2
 _ESTABLISHED: Final = 1
-#: FIN_WAIT1: the program has closed the connection, but its last data and its end have not arrived yet.
+#: FIN_WAIT1: the server has closed the connection, but its last data and FIN are not acknowledged yet.
 _CLOSED: Final = 4
 _HEAD: Final = struct.Struct("!BBxxHH16s16s")
 _QUEUES: Final = struct.Struct("=II")
@@ -93,7 +93,7 @@ _RECEIVED_AT: Final = 52
 
 @dataclass(frozen=True, slots=True)
 class _Talk:
-    """A connection, and the data that waits in it. has_ended: its program has closed it."""
+    """A connection and its queued data. is_closed: the server has closed it."""
 
     address: bytes
     port: int
@@ -111,9 +111,9 @@ class _Talk:
 
 
 class _Parting:
-    """An address that is about to leave.
+    """The drain of one address.
 
-    deed: the id of the step that is under way, None between the two. is_closing: programs were told to close.
+    request_id: of the step in progress; None between the two steps. is_closing: servers were told to close.
     """
 
     def __init__(self, deed: str | None, ports: frozenset[int], until_s: float) -> None:
@@ -124,7 +124,7 @@ class _Parting:
 
 
 class Partings:
-    """The addresses that are about to leave. `look` returns the steps that are done."""
+    """Drains the addresses that are about to move. `poll` returns the finished steps."""
 
     def __init__(self) -> None:
         self._partings: dict[bytes, _Parting] = {}
@@ -134,7 +134,7 @@ class Partings:
 
     @property
     def deadline_s(self) -> float | None:
-        """When to call `look` again, by the monotonic clock; None if no step is under way."""
+        """When to call `look` again, by the monotonic clock; None if no step is in progress."""
         is_under_way = self._partings and any(each.deed for each in self._partings.values())
         return self._look_s if is_under_way else None
 
@@ -153,7 +153,7 @@ class Partings:
         self._look_s = 0.0
 
     def part(self, deed: str, address: bytes) -> bool:
-        """Let answers go when programs have closed their connections. Returns False if none are held."""
+        """Send the held replies once servers have closed their sockets. Returns False if none are held."""
         parting = self._partings.get(address)
         if parting is None:
             return False
@@ -163,7 +163,7 @@ class Partings:
         return True
 
     def forget(self, address: bytes) -> str | None:
-        """Remove the rules of an address that has left or comes back. Returns the step under way, if any."""
+        """Remove the rules of an address that was removed or added. Returns its pending request, if any."""
         parting = self._partings.pop(address, None)
         if parting is None:
             return None
@@ -176,7 +176,7 @@ class Partings:
         return parting.deed
 
     def look(self) -> list[str]:
-        """Go on with each address as far as possible. Returns the steps that are done. Raises HostError."""
+        """Advance all drains. Returns the request ids of the finished steps. Raises HostError."""
         began_s = time.monotonic()
         if self.deadline_s is None or began_s < self._look_s:
             return []
@@ -192,13 +192,13 @@ class Partings:
         return done
 
     def _has_come(self, address: bytes, parting: _Parting, talks: list[_Talk], now_s: float) -> bool:
-        """Go on with one address. Returns whether its present step is done."""
+        """Advance one drain. Returns whether its current step is finished."""
         is_late = now_s >= parting.until_s
         if not parting.is_closing:
             is_settled = all(talk.is_settled for talk in talks if not talk.has_ended)
             if parting.is_deaf or not (is_settled or is_late):
                 return is_settled or is_late
-            # Then look once more: a request may have arrived just now.
+            # Poll again after blocking requests: one may have arrived just now.
             self._change("add", "deaf", address, parting)
             parting.is_deaf = True
             return is_late
@@ -222,7 +222,7 @@ class Partings:
             try:
                 answers = self._netlink.dump(_BY_FAMILY, request)
             except OSError as error:
-                raise HostError(f"cannot look at connections: {error.strerror}") from error
+                raise HostError(f"cannot list connections: {error.strerror}") from error
             yield from map(_talk, (answer for _kind, answer in answers))
 
 

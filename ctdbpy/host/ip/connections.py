@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The TCP connections of this host at an address: lists them and ends them.
+"""Lists and kills this host's TCP connections at an address.
 
-Normally the kernel ends them (SOCK_DESTROY): the program gets ECONNABORTED, and the client gets a reset if
+Normally the kernel kills them (SOCK_DESTROY): the program gets ECONNABORTED, and the client gets a reset if
 the address is still on this host. If the kernel was built without that, raw packets do it: an unexpected ACK
 makes the client send its sequence numbers, and with these both ends are reset. Listening sockets are left
 alone.
@@ -45,9 +45,9 @@ _TCP_FIN_WAIT1: Final = 4
 _TCP_CLOSE: Final = 7
 _TCP_CLOSE_WAIT: Final = 8
 _TCP_LISTEN: Final = 10
-#: In these states the client may wait for a packet of this host: for an answer, or for the connection's end.
+#: In these states the client may be waiting for a reply or a FIN from this host.
 _CLIENT_WAITS: Final = (_TCP_ESTABLISHED, _TCP_SYN_RECV, _TCP_FIN_WAIT1, _TCP_CLOSE_WAIT)
-#: All states of a connection between two ends, from the first packet to the wait after the last one.
+#: All TCP states except CLOSE and LISTEN.
 _ALL_STATES: Final = 0x1FFE & ~(1 << _TCP_CLOSE | 1 << _TCP_LISTEN)
 _MAPPED: Final = bytes(10) + b"\xff\xff"
 
@@ -68,7 +68,7 @@ _FILTER: Final = struct.Struct("=HBBI")
 class TcpSocket:
     """A socket of this host. `identity` is the kernel's name for it.
 
-    client_waits: the client would wait in vain if the socket ended without a packet to it.
+    client_waits: the client would hang if the socket vanished without a RST.
     """
 
     address: bytes
@@ -180,7 +180,7 @@ def _short(family: int, address: bytes) -> bytes:
 
 
 def can_destroy(netlink: Netlink) -> bool:
-    """Return whether the kernel can end connections, and lets this process ask for it."""
+    """Return whether the kernel can kill connections, and lets this process ask for it."""
     try:
         # Without the module, the kernel answers ENOENT too. So first see if it can list sockets at all.
         _ask_kernel(netlink, (), port=1)
@@ -195,7 +195,7 @@ def can_destroy(netlink: Netlink) -> bool:
 
 
 def destroy(netlink: Netlink, sockets: Iterable[TcpSocket]) -> OSError | None:
-    """End all these sockets. Returns the last error, or None."""
+    """Destroy all these sockets. Returns the last error, or None."""
     trouble = None
     for each in sockets:
         try:

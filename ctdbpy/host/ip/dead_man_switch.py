@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """A dead man's switch: the kernel uses public addresses only while the process that holds them is alive.
 
-If all processes of a host hang (no memory left, a disk that hangs), its kernel goes on. It answers ARP for
+If all processes of a host hang (out of memory, a hung disk), its kernel continues. It answers ARP for
 its addresses and acknowledges what clients send, while another node already serves them. So nftables rules
 drop all packets to and from held addresses unless a certain set has an element. That element expires with the
 lease, and this process renews it.
@@ -23,14 +23,14 @@ from ctdbpy.errors import HostError
 from ctdbpy.host.ip.announcements import text_of
 from ctdbpy.host.ip.nftables import Nftables, TimedSet
 
-#: Renew the element after this part of its time, so that some renewals may come late.
+#: Renew the element after this fraction of its timeout, so that some renewals may come late.
 _RENEW_PART: Final = 1 / 3
 #: Two clocks are read one after the other, so a smaller change does not mean that the lease was shortened.
 _SHORTER_S: Final = 0.01
 #: While addresses are silent, check this often that no other program has removed the rules.
 _CHECK_S: Final = 0.1
-#: After a failure, do without the switch for the longer time. If rules could not be removed, try again after
-#: the shorter one, because they silence the addresses of a healthy host.
+#: Retry delays after a failure. The short one applies if the rules could not be removed, because they would
+#: silence the addresses of a healthy host.
 _AGAIN_S: Final = 60.0
 _SOON_S: Final = 0.1
 _WITHOUT: Final = "if this host hangs, it may go on answering for addresses that another node has"
@@ -84,7 +84,7 @@ class DeadMan:
     def __init__(self, log: Callable[[str], None]) -> None:
         self._log = log
         self._nft: Nftables | None = None
-        #: True if nothing is left of an earlier process that held addresses.
+        #: True once the tables of any earlier helper have been removed.
         self._is_clear = False
         self._has_rules = False
         self._again_s = 0.0
@@ -145,7 +145,7 @@ class DeadMan:
             except HostError:
                 if self._nft is None or not self._is_clear:
                     raise
-                # Another program has flushed all rules, as firewalls do. Make ours again.
+                # Another program has flushed all rules, as firewalls do. Recreate ours.
                 self._let_go()
                 self._change(wanted, time_s)
         except HostError as error:
@@ -164,7 +164,7 @@ class DeadMan:
 
     def _change(self, wanted: frozenset[bytes], time_s: float | None) -> None:
         if self._nft is None:
-            # Done before there are addresses, because it takes longer than putting some.
+            # Create the tables before the first address arrives, because that is slower than adding one.
             self._nft = Nftables()
             self._nft.run(_CLEAR + _TABLES)
             self._is_clear = self._has_rules = True

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds other machines that use a public address of this host, by asking the network for the address.
+"""Detects other hosts that use a public address of this host, with ARP probes.
 
-If another machine answers, clients talk to the machine that answered them first. This host answers, too, if
-it has a second card in the same network; that does not count. Only IPv4 addresses are checked.
+With a duplicate address, clients reach whichever host replies first. Replies from a second NIC of this host
+on the same network are ignored. Only IPv4 addresses are checked.
 
 Source: RFC 5227, section 2.1.1.
 """
@@ -21,18 +21,18 @@ from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink, raw_packets
 from ctdbpy.host.ip.raw_packets import ArpKind
 
-#: Ask this long after an address was put. By then, its last owner knows that it has moved.
+#: Delay of the first probe after an address was added. By then its previous node has released it.
 FIRST_S: Final = 1.0
-#: Then ask again at this interval. A machine that does not answer two questions is gone.
+#: A conflict counts as resolved when two probes at this interval get no reply.
 EVERY_S: Final = 15.0
 _READ_BYTES: Final = 256
-#: Read at most this many answers in one turn, because the network may be full of them.
+#: Read at most this many replies per call, because the network may be flooded with them.
 _ANSWERS_MAX: Final = 100
 _SO_ATTACH_FILTER: Final = 26
-#: A socket filter that passes only answers, so that the questions of a whole network wake no process here.
+#: A socket filter that passes only ARP replies, so that the network's requests do not wake this process.
 #: Source: Documentation/networking/filter.rst of the Linux kernel.
 _ONLY_ANSWERS: Final = (
-    (0x28, 0, 0, 6),  # Load the two bytes that tell the kind.
+    (0x28, 0, 0, 6),  # Load the opcode.
     (0x15, 0, 1, ArpKind.REPLY),  # Unless it is an answer, skip one line.
     (0x06, 0, 0, _READ_BYTES),  # Pass the packet.
     (0x06, 0, 0, 0),  # Drop it.
@@ -46,7 +46,7 @@ class _Rival:
 
 
 class Rivals:
-    """The machines that answer for addresses held here. The owner of this object sends the questions."""
+    """Tracks other hosts that reply for addresses held here. The caller sends the probes."""
 
     def __init__(self) -> None:
         """Raises OSError if this process may not open a raw socket."""
@@ -54,14 +54,14 @@ class Rivals:
         self._socket = socket.socket(socket.AF_PACKET, flags, socket.htons(raw_packets.ETHERTYPE_ARP))
         program = array("B", b"".join(struct.pack("HBBI", *line) for line in _ONLY_ANSWERS))
         place = struct.pack("HP", len(_ONLY_ANSWERS), program.buffer_info()[0])
-        # Without the filter, `read` drops the questions.
+        # Without the filter, `read` drops the requests.
         with suppress(OSError):
             self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, place)
         self._due_s: dict[bytes, float] = {}
         self._rivals: dict[bytes, _Rival] = {}
         #: The addresses that `due` was last given.
         self._held: set[bytes] = set()
-        #: When the next question is due.
+        #: When the next probe is due.
         self.deadline_s: float | None = None
 
     def fileno(self) -> int:
@@ -74,7 +74,7 @@ class Rivals:
         return is_due or bool(self._rivals) or held.keys() != self._held
 
     def due(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
-        """Return the held addresses to ask for now."""
+        """Return the held addresses to probe now."""
         for address in self._due_s.keys() - held.keys():
             del self._due_s[address]
         for address in held.keys() - self._due_s.keys():

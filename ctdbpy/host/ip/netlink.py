@@ -21,9 +21,9 @@ from ctdbpy.errors import HostError
 
 #: The kernel sends its answers in parts of at most half this size.
 READ_BYTES: Final = 1 << 16
-#: The kernel answers at once, unless the lock on the network's settings hangs.
+#: The kernel replies immediately, unless the RTNL lock is stuck.
 ANSWER_LIMIT_S: Final = 10
-#: If a list changes while it is being read, it is read again up to this often.
+#: If a list changes during a dump, the dump is retried up to this many times.
 TRIES: Final = 5
 
 REQUEST: Final = 0x1
@@ -60,7 +60,7 @@ _IFA_LOCAL: Final = 2
 _IFA_BROADCAST: Final = 4
 _IFA_CACHEINFO: Final = 6
 _IFA_F_NODAD: Final = 0x02
-#: struct ifa_cacheinfo: preferred for 0 s, valid for ever, and two times that only the kernel sets.
+#: struct ifa_cacheinfo: preferred for 0 s, valid forever, and two times that only the kernel sets.
 _DEPRECATED: Final = struct.pack("=IIII", 0, 0xFFFFFFFF, 0, 0)
 _SCOPE_LINK: Final = 253
 
@@ -116,7 +116,7 @@ class Netlink:
             pass
 
     def get(self, kind: int, body: bytes) -> list[tuple[int, bytes]]:
-        """Ask one question, and return the answers as pairs of kind and body. Raises OSError."""
+        """Send a query, and return the replies as pairs of kind and body. Raises OSError."""
         return list(self._exchange(kind, ACK, body))
 
     def dump(self, kind: int, body: bytes) -> list[tuple[int, bytes]]:
@@ -231,7 +231,7 @@ def addresses(netlink: Netlink) -> list[InterfaceAddress]:
 
 
 def add_address(netlink: Netlink, wanted: InterfaceAddress, *, is_deprecated: bool = False) -> None:
-    """Put an address. For IPv6, the kernel does not check first if another machine has it. Raises OSError.
+    """Add an address, without IPv6 duplicate address detection. Raises OSError.
 
     The kernel avoids a deprecated address as the source of new connections (RFC 6724, section 5, rule 3).
     """

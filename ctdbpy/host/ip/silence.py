@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What a host needs while its public addresses are silent, beside the packet filter of `host.ip.dead_man_switch`.
+"""Supports silent addresses, which stay assigned while `dead_man_switch` drops their packets.
 
 Source: docs/decisions/026.
 """
@@ -18,7 +18,7 @@ from typing import Final
 from ctdbpy.host.ip import raw_packets
 
 _READ_BYTES: Final = 256
-#: Read at most this many packets in one turn, because the network may be full of them.
+#: Read at most this many packets per call, because the network may be full of them.
 _PACKETS_MAX: Final = 100
 _SO_ATTACH_FILTER: Final = 26
 #: A socket filter that passes only neighbour advertisements, of all IPv6 packets.
@@ -31,12 +31,12 @@ _ONLY_ADVERTISEMENTS: Final = (
     (0x06, 0, 0, _READ_BYTES),  # Pass the packet.
     (0x06, 0, 0, 0),  # Drop it.
 )
-#: Where an advertisement has the address that it is about.
+#: The target address field of an advertisement.
 _TARGET: Final = slice(48, 64)
 
 
 class TakeoverListener:
-    """Hears when another host announces an address. Without CAP_NET_RAW it hears nothing."""
+    """Detects when another host announces an address. Without CAP_NET_RAW it detects nothing."""
 
     def __init__(self) -> None:
         self.sockets: list[socket.socket] = []
@@ -54,7 +54,7 @@ class TakeoverListener:
             each.close()
 
     def announced(self, held: Collection[bytes], own: Collection[bytes]) -> bytes | None:
-        """One of the `held` addresses that a network card other than the `own` ones has announced."""
+        """Return one of the `held` addresses that a foreign MAC address has announced, or None."""
         for each in self.sockets:
             for _ in range(_PACKETS_MAX):
                 try:
@@ -68,7 +68,7 @@ class TakeoverListener:
 
 
 class PausedPrograms:
-    """Processes that are kept from running, by SIGSTOP."""
+    """Processes that are paused with SIGSTOP."""
 
     def __init__(self) -> None:
         #: By pid: a pidfd, so that SIGCONT cannot reach a later process with that pid.

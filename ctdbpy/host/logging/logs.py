@@ -33,14 +33,14 @@ NOTICE = 25
 """Python's number for a level that logging does not have: between INFO and WARNING."""
 
 QUEUE_LINES_MAX = 10_000
-# For the thread that writes. The daemon locks its memory, which fills the whole stack: usually 8 MiB.
+# The writer thread's stack size. mlockall makes the whole stack resident, and the default is 8 MiB.
 _STACK_BYTES = 512 << 10
 
 _LEVELS = ((0, logging.ERROR), (2, logging.WARNING), (4, NOTICE), (9, logging.INFO), (10, logging.DEBUG))
 """(highest CTDB level, Python's level) in order."""
 
 _Queue = queue.Queue[logging.LogRecord | None]
-"""Lines for the thread that writes. None tells it to end."""
+"""The writer thread's queue. None tells the thread to exit."""
 
 logging.addLevelName(NOTICE, "NOTICE")
 
@@ -58,7 +58,7 @@ class Logs:
 
     def __init__(self, handler: logging.Handler, level: int, note: str | None) -> None:
         self.note = note
-        """What the daemon should log first: that lines go elsewhere than configured. Usually None."""
+        """A warning to log first if the configured location is unavailable. Usually None."""
         self._level = level
         self._handler = handler
         self._lines = _Lines()
@@ -118,11 +118,11 @@ class Logs:
         self._level = level
 
     def use_incident(self, incident: Callable[[], int | None]) -> None:
-        """Set what is called for each line to get the number of the recovery to which it belongs, or None."""
+        """Set the callback that returns the current recovery's generation, or None, for each line."""
         self._lines.incident = incident
 
     def use_node_names(self, names: Callable[[], Mapping[int, str]]) -> None:
-        """Write the names of nodes behind their numbers. `names` is called for each line."""
+        """Write the names of nodes after their numbers. `names` is called for each line."""
         self._lines.node_names = names
 
     def reopen(self) -> str:
@@ -152,7 +152,7 @@ class _Writer(logging.handlers.QueueListener):
         self._waiting = waiting
 
     def enqueue_sentinel(self) -> None:
-        """Tell the thread to end. Waits for room: the queue is full if the log is slow."""
+        """Tell the thread to exit. Blocks while the queue is full."""
         self._waiting.put(None)
 
 
@@ -169,7 +169,7 @@ class _Lines(logging.handlers.QueueHandler):
         self.node_names: Callable[[], Mapping[int, str]] = dict
 
     def prepare(self, record: logging.LogRecord) -> logging.LogRecord:
-        """Complete a line. Its incident is asked for now: another may begin before the line is written."""
+        """Format a line. Its incident is read now: another may begin before the line is written."""
         prepared = copy.copy(record)
         prepared.incident = self.incident()
         text, trace = with_node_names(record.getMessage(), self.node_names()), _trace(record)
@@ -183,7 +183,7 @@ class _Lines(logging.handlers.QueueHandler):
 
     def enqueue(self, record: logging.LogRecord) -> None:
         """Put one line into the queue, unless there are too many similar ones or the queue is full."""
-        # At debug level all lines are wanted.
+        # Debug lines are not rate-limited.
         if record.levelno > logging.DEBUG and not self._floods.admits(record.msg, record.created):
             return
         for text in self._floods.left_out(record.created):
@@ -202,7 +202,7 @@ class _Lines(logging.handlers.QueueHandler):
             self._unreported += 1
 
     def finish(self) -> None:
-        """Report the lines that were left out since the last report."""
+        """Report the lines that were suppressed since the last report."""
         for text in self._floods.left_out(0.0, at_end=True):
             self._put(_warning(text))
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Limits floods of similar log lines: a few are written, the others are counted.
+"""Rate-limits similar log lines with token buckets, and counts the suppressed ones.
 
 Other machines can cause such lines without end, and the log is rotated only once a day.
 """
@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-#: This many similar lines may come at once, and this many a second after that.
+#: The burst size and the sustained rate for similar lines.
 AT_ONCE: Final = 1000
 A_SECOND: Final = 5.0
-#: How often the number of lines that were left out is reported.
+#: How often the number of suppressed lines is reported.
 TOLD_EVERY_S: Final = 10.0
 _KINDS_MAX: Final = 1000
 #: Lines are similar if they begin alike, not counting numbers and quoted texts.
@@ -57,7 +57,7 @@ class Floods:
         return False
 
     def left_out(self, now_s: float, *, at_end: bool = False) -> Iterator[str]:
-        """Yield the lines that report what was left out, as far as they are due."""
+        """Yield the summaries of suppressed lines that are due; with `flush`, all of them."""
         for name, kind in list(self._behind.items()):
             if at_end or now_s - kind.told_s >= TOLD_EVERY_S:
                 del self._behind[name]

@@ -24,7 +24,7 @@ _FACILITY_DAEMON = 3 << 3
 
 
 class SyslogHandler(logging.Handler):
-    """Sends each line as one datagram. A line that cannot be sent goes to stderr; the next is tried anew."""
+    """Sends each line as one datagram. A line that cannot be sent goes to stderr instead."""
 
     def __init__(
         self,

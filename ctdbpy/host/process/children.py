@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Child processes: each starts without a shell, in a process group of its own, and is ended with that group.
+"""Child processes: each starts without a shell, in its own process group, and is killed with that group.
 
 Waiters, workers and event scripts are all started by `Children`. No call blocks the event loop for longer
-than a fork takes, and every wait has a limit.
+than a fork takes, and every wait has a timeout.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ DEATH_TIMEOUT_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """How a child ended. `status` is its exit status, or None if a signal ended it."""
+    """How a child exited. `status` is its exit status, or None if a signal killed it."""
 
     pid: int
     argv: tuple[str, ...]
@@ -40,7 +40,7 @@ class Exit:
 
     @property
     def is_success(self) -> bool:
-        """True if it ended by itself, in time and with status 0."""
+        """True if it exited by itself, in time and with status 0."""
         return self.status == 0 and not self.timed_out
 
     def __str__(self) -> str:
@@ -80,7 +80,8 @@ class Child:
             self._output_fd = process.stdout.fileno()
             os.set_blocking(self._output_fd, False)
             self._loop.add_reader(self._output_fd, self._on_output)
-        # A pidfd becomes readable when the process ends, so neither a SIGCHLD handler nor a thread is needed.
+        # A pidfd becomes readable when the process exits, so neither a SIGCHLD handler nor a thread is
+        # needed.
         self._pidfd = os.pidfd_open(process.pid)
         self._loop.add_reader(self._pidfd, self._on_exit)
 
@@ -95,7 +96,7 @@ class Child:
         return bytes(self._output)
 
     async def wait(self) -> Exit:
-        """Wait for the child's end, without a time limit. Cancelling the wait does not affect the child."""
+        """Wait for the child to exit, without a timeout. Cancelling the wait does not affect the child."""
         return await asyncio.shield(self._exit)
 
     def when_ended(self, callback: Callable[[], None]) -> None:
@@ -103,7 +104,7 @@ class Child:
         self._exit.add_done_callback(lambda _exit: callback())
 
     async def finish(self, timeout_s: float, *, grace_s: float = 1.0) -> Exit:
-        """Wait up to `timeout_s` for the end, then end the group. Cancelling kills the group at once."""
+        """Wait up to `timeout_s` for the exit, then terminate the group. Cancelling kills the group."""
         try:
             async with asyncio.timeout(timeout_s):
                 return await self.wait()
@@ -115,7 +116,7 @@ class Child:
             raise
 
     async def end(self, *, grace_s: float = 1.0) -> Exit:
-        """Send SIGTERM to the whole group, and SIGKILL after `grace_s` or when the child itself has ended.
+        """Send SIGTERM to the whole group, and SIGKILL after `grace_s` or when the child itself has exited.
 
         Raises HostError if the child survives SIGKILL, because it hangs in the kernel (perhaps on a dead file
         system).
@@ -227,9 +228,9 @@ class Children:
         The program gets `death_signal` when the daemon's thread dies; for set-user-id programs the kernel
         drops that signal.
 
-        stdout: None leaves output and errors on the daemon's own. stderr: None puts errors where the output
-        goes. leaves_none: when the child ends by itself, kill what is left of its group. grace_s: `end` waits
-        at least this long between SIGTERM and SIGKILL.
+        stdout: None inherits the daemon's stdout and stderr. stderr: None merges it into stdout.
+        kill_group_on_exit: when the child exits, kill the rest of its group. grace_s: the minimum time that
+        `terminate` waits between SIGTERM and SIGKILL.
         """
         program = shutil.which(argv[0])
         if program is None:
@@ -261,12 +262,12 @@ class Children:
         environ: Mapping[str, str] | None = None,
         output_bytes_max: int = OUTPUT_BYTES_MAX,
     ) -> Exit:
-        """Run a program to its end and collect what it prints. Raises HostError if it cannot be started."""
+        """Run a program to completion and collect its output. Raises HostError if it cannot be started."""
         child = self.spawn(argv, environ=environ, collect_output=True, output_bytes_max=output_bytes_max)
         return await child.finish(timeout_s)
 
     async def end_all(self, *, grace_s: float = 1.0) -> tuple[HostError, ...]:
-        """End all children at the same time. Returns the errors of those that could not be ended."""
+        """Terminate all children concurrently. Returns the errors of those that could not be killed."""
         results = await asyncio.gather(
             *(child.end(grace_s=grace_s) for child in self.running), return_exceptions=True
         )
@@ -293,8 +294,8 @@ def _is_readable(fd: int) -> bool:
 def _dies_with_parent(number: signal.Signals) -> tuple[str, ...]:
     """Return what to put in front of argv so that the child gets PR_SET_PDEATHSIG.
 
-    A program sets this, not a function between fork and exec. With such a function Python could not use
-    vfork, and forking a daemon with much locked memory is slow.
+    setpriv is used instead of a preexec_fn, which would keep Python from using vfork. Forking a daemon with
+    much locked memory is slow.
     """
     setpriv = shutil.which("setpriv", path="/usr/bin:/bin:/usr/sbin:/sbin")
     return (setpriv, "--pdeathsig", number.name.removeprefix("SIG"), "--") if setpriv else ()

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Process 1 of a container: passes signals on to the daemon, and reaps what event scripts leave behind.
 
-The daemon runs as its child, for two reasons. Lock programs end when their parent is process 1, because they
-take that for the daemon's death. And orphaned processes stay in the process table for ever unless process 1
-reaps them.
+The daemon runs as its child, for two reasons. Cluster lock helpers exit when their parent is process 1,
+because they conclude that the daemon has died. And orphans remain zombies unless process 1 reaps them.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ import signal
 import time
 from typing import Final, NoReturn
 
-#: How long the daemon's helpers may run after its end, to tell other nodes and to remove public addresses.
+#: How long the daemon's helpers may run after it exits, to tell other nodes and to remove public addresses.
 HELPERS_END_S: Final = 2.0
 
 #: Signals that are not passed on: the kernel sends them because of this process itself.
@@ -34,7 +33,7 @@ _OWN: Final = frozenset(
 
 
 def leave_first_process() -> None:
-    """If this is process 1, go on in a child, which process 1 serves until its end. Else do nothing.
+    """If this is process 1, fork: the child returns, and the parent acts as init. Otherwise do nothing.
 
     Call this before threads, locks and sockets exist.
     """

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Puts the daemon into the background, as `ctdbd` does without `--interactive`.
 
-The command ends when the daemon listens. If the daemon cannot start, the command ends with the daemon's exit
-code, and the error is on the terminal.
+The parent exits once the daemon listens. If the daemon cannot start, the parent exits with the daemon's exit
+code, and the error appears on the terminal.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _READY: Final = b"1"
 
 
 class Background:
-    """Made in the command's process, and then used in the daemon's, where `started` lets the command end."""
+    """Forks on construction. Only the child returns; the parent waits for `notify_started`."""
 
     def __init__(self) -> None:
         """Fork. Call this before threads, locks and sockets exist."""
@@ -32,7 +32,7 @@ class Background:
         os.setsid()
 
     def started(self) -> None:
-        """Let the command end, because the daemon listens, and let go of the terminal."""
+        """Let the parent exit, and detach from the terminal."""
         sys.stdout.flush()
         sys.stderr.flush()
         nothing = os.open(os.devnull, os.O_RDWR)

@@ -36,5 +36,5 @@ def name_program(pid: int) -> str:
 
 
 def is_running(pid: int) -> bool:
-    """Return whether there is a process with this pid, which may not be the one that wrote the pid down."""
+    """Return whether a process with this pid exists. The pid may have been reused."""
     return pid > 0 and Path(f"/proc/{pid}").exists()

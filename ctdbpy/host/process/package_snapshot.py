@@ -26,7 +26,7 @@ _CHUNK_BYTES: Final = 1 << 24
 
 
 class OwnBuild:
-    """The copy. It takes about 6 MB, and 10 ms of processor time."""
+    """The copy. It takes about 6 MB, and 10 ms of CPU time."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -86,7 +86,7 @@ def _copy(source: str, target: str, left_out: frozenset[str] = frozenset()) -> N
 
 
 def _copy_file(source: str, target: str) -> None:
-    # This takes a third of the processor time that shutil needs for small files.
+    # This takes a third of the CPU time that shutil needs for small files.
     reading = os.open(source, os.O_RDONLY | os.O_CLOEXEC)
     try:
         writing = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)

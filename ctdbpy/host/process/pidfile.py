@@ -36,7 +36,7 @@ class PidFile:
 
     @classmethod
     def acquire(cls, path: Path) -> PidFile:
-        """Make the file or take it over, lock it and write our pid.
+        """Create the file or take it over, lock it and write our pid.
 
         Raises HostError if it cannot be written, or if another process holds it, which the text then names.
         """

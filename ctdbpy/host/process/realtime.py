@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Locked memory and high priority. The process asks for them, and does without if it must."""
+"""Memory locking and scheduling priority. A failure is reported, but is not fatal."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PRIORITY = 40
 URGENT = PRIORITY + 1
 """For heartbeats and fences, which must not wait while many addresses move."""
 NICE = -20
-"""The nice value that gets the most processor time."""
+"""The nice value that gets the most CPU time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,10 +70,10 @@ def raise_priority(priority: int = PRIORITY) -> Outcome:
 
 
 def take_precedence() -> Outcome:
-    """Run the calling thread before ordinary ones. Threads and children that it starts are ordinary.
+    """Give the calling thread the best nice value. New threads and children do not inherit it.
 
-    This is for work that shares the machine with the programs that it serves. Under SCHED_FIFO it would wake
-    up for every packet, before these programs could send the next one.
+    The daemon uses this because it shares the CPUs with its clients. Under SCHED_FIFO it would preempt them
+    for every packet, before they could send the next one.
     """
     try:
         os.sched_setscheduler(0, os.SCHED_OTHER | os.SCHED_RESET_ON_FORK, os.sched_param(0))
@@ -90,7 +90,7 @@ def take_precedence() -> Outcome:
 
 
 def write_back_free() -> Outcome:
-    """Keep the kernel from writing memory to disks in this process when memory is short."""
+    """Set PR_SET_IO_FLUSHER, so that this process never waits for writeback when memory is short."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0) != 0:
         advice = "CAP_SYS_RESOURCE is missing; give it to the service or the container"

@@ -25,7 +25,7 @@ class Notifier:
 
     @classmethod
     def take(cls, environ: MutableMapping[str, str]) -> Notifier:
-        """Make one from the environment, and remove the variables: no child may speak for the daemon."""
+        """Read and remove systemd's variables, so that no child can send notifications for the daemon."""
         notifier = cls(environ.get("NOTIFY_SOCKET"), _watchdog_s(environ))
         for name in ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"):
             environ.pop(name, None)

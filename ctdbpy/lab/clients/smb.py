@@ -174,7 +174,7 @@ class Connection:
         return message_id
 
     def receive(self) -> Iterator[Answer]:
-        """Wait for data, and yield the answers that are complete, without those that only say "later"."""
+        """Wait for data, and yield the complete responses, except interim ones (STATUS_PENDING)."""
         part = self._socket.recv(_READ_BYTES)
         if not part:
             raise Disconnected("cannot go on: the SMB server has closed the connection")
@@ -192,15 +192,15 @@ class Connection:
         self._left = data[at:]
 
     def ask(self, request: Request, *, wanted: int = OK, is_replay: bool = False) -> Answer:
-        """Send a request and wait for its answer, while no other request waits for one.
+        """Send a request and wait for its response. No other request may be outstanding.
 
-        Raises Refused if its status is not as wanted, and OSError if the connection ends or times out.
+        Raises SmbError for an unexpected status, and OSError if the connection closes or times out.
         """
         message_id = self.send(request, is_replay=is_replay)
         while True:
             for answer in list(self.receive()):
                 if answer.message_id != message_id:
-                    # The end of a watch may follow the answer to the close that ended it.
+                    # A CHANGE_NOTIFY may complete after the response to the CLOSE that cancelled it.
                     continue
                 if answer.status != wanted:
                     raise Refused(request[0], answer.status)

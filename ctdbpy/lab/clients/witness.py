@@ -35,7 +35,7 @@ class Notice:
 
 
 class WitnessClient:
-    """Registers at `server` for notices about `address`. Raises LabError and OSError."""
+    """Registers at `server` for notifications about `address`. Raises LabError and OSError."""
 
     def __init__(self, server: str, address: str) -> None:
         self._link = transport.DCERPCTransportFactory(
@@ -52,11 +52,11 @@ class WitnessClient:
         self._rpc.call(_ASYNC_NOTIFY, self._registration)
 
     def fileno(self) -> int:
-        """A descriptor that is readable when a notice has arrived."""
+        """A descriptor that is readable when a notification has arrived."""
         return int(self._link.get_socket().fileno())
 
     def wait(self) -> Notice:
-        """Wait for the next notice."""
+        """Wait for the next notification."""
         answer = self._receive()
         self._rpc.call(_ASYNC_NOTIFY, self._registration)
         (kind,), message = struct.unpack_from("<I", answer, 4), answer[24:]
@@ -70,7 +70,7 @@ class WitnessClient:
         self._rpc.disconnect()
 
     def _receive(self) -> bytes:
-        # impacket would read a closed connection for ever.
+        # impacket would read a closed connection forever.
         if not self._link.get_socket().recv(1, socket.MSG_PEEK):
             raise ConnectionResetError("the witness service has closed the connection")
         answer: bytes = self._rpc.recv()

@@ -46,7 +46,7 @@ def main() -> int:
                 result = endurance.endure(stage, screen, given.minutes * 60.0, given.seed)
             else:
                 result = steps.play(stage, screen, given.mailboxes)
-            screen.step("What came out")
+            screen.step("Results")
             is_good = result.is_good
         except (LabError, KeyboardInterrupt) as error:
             screen.say(f"cannot go on: {error if isinstance(error, LabError) else 'interrupted'}")
@@ -81,18 +81,16 @@ def _parser() -> argparse.ArgumentParser:
         metavar="N",
         help="how large the store is (default: %(default)s)",
     )
-    parser.add_argument(
-        "--name", default=_NAME, help="of the lab, for several at once (default: %(default)s)"
-    )
+    parser.add_argument("--name", default=_NAME, help="lab name, to run several demos (default: %(default)s)")
     parser.add_argument(
         "--minutes",
         type=float,
         default=0,
         metavar="N",
-        help="instead of the story: a constant load, with a fault or an administrator's action every 30 s",
+        help="endurance test: constant load, with a fault or an administrator's action every 30 s",
     )
     parser.add_argument(
-        "--seed", type=int, default=0, metavar="N", help="of the faults' order (default: by chance)"
+        "--seed", type=int, default=0, metavar="N", help="for the order of faults (default: random)"
     )
     spec.add_options(parser)
     return parser

@@ -35,7 +35,7 @@ class Stage(ABC):
     #: What the nodes run, and how their leader is chosen.
     title: str
     quorum: str
-    #: No client may wait longer in a failover. None where that time is the file system's.
+    #: The longest acceptable client wait in a failover. None if it depends on the file system.
     wait_max_s: float | None = None
     #: The share is continuously available.
     is_continuous = False
@@ -57,14 +57,14 @@ class Stage(ABC):
 
     @abstractmethod
     def boot(self, host: str) -> None:
-        """Give a node its power back, and start its daemon."""
+        """Power a node on, and start its daemon."""
 
     @abstractmethod
     def stored(self, host: str) -> Path:
         """Return a directory with the files that this node sees in the share now."""
 
     def close(self) -> None:
-        """End the programs."""
+        """Stop the client processes."""
         for program in self._programs:
             program.close()
         self._programs.clear()
@@ -78,7 +78,7 @@ class Stage(ABC):
         return program
 
     def attend(self, programs: Sequence[Program], until: Callable[[], bool], *, limit_s: float) -> None:
-        """Read the programs' reports until `until` returns true. Raises `LabError` after `limit_s`."""
+        """Read the programs' reports until `until` returns true. Raises `LabError` after `timeout_s`."""
         deadline_s = time.monotonic() + limit_s
         while True:
             for program in programs:
@@ -88,11 +88,11 @@ class Stage(ABC):
             if time.monotonic() > deadline_s:
                 late = {program.name: program.lines[-1:] for program in programs}
                 raise LabError(
-                    f"cannot wait longer for the clients after {limit_s:g} s: they last said {late}"
+                    f"cannot wait longer for the clients after {limit_s:g} s: last reports: {late}"
                 )
             time.sleep(0.02)
 
-    # -- where things are -------------------------------------------------------------------------
+    # -- address placement ------------------------------------------------------------------------
 
     def holders(self, asked: str) -> dict[str, str]:
         """Return which host has which address, as one node reports it."""
@@ -101,7 +101,7 @@ class Stage(ABC):
         return {address: f"n{pnn}" for address, pnn in pairs if pnn != "-1"}
 
     def wait_spread(self) -> None:
-        """Wait until all nodes are healthy, each has an address, and all report the same about that."""
+        """Wait until all nodes are healthy, each has an address, and all agree on the placement."""
 
         def is_spread() -> bool:
             views = [self.holders(host) for host in self.hosts]
@@ -137,7 +137,7 @@ class StackStage(Stage):
 class LocalStage(Stage):
     """The cluster on this machine's Samba and one shared directory, run from the source tree.
 
-    With `for_administrators` there is one more machine, which can join the cluster. Then every machine has a
+    With `for_endurance` there is one more machine, which can join the cluster. Then every machine has a
     disk that can be full and a clock that can jump.
     """
 

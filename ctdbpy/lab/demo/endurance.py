@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The demo's workload for a long time, with faults and an administrator's actions. Nothing may get lost.
+"""Runs the demo's workload for a long time, with faults and admin actions. No data may be lost.
 
 If a fault hits one node, clients of the other nodes must not wait for long.
 """
@@ -38,11 +38,11 @@ class _Wait:
 
 
 def endure(stage: LocalStage, screen: Screen, seconds: float, seed: int) -> Result:
-    """Have messages left at every address, with faults, until the time is up. Raises LabError."""
+    """Write messages through every address for `seconds`, while injecting faults. Raises LabError."""
     seed = seed or secrets.randbelow(1_000_000) + 1
     result = Result()
     screen.step(
-        f"Three nodes start; then a fault or an administrator's deed every {_EVERY_S:g} s "
+        f"Three nodes start; then a fault or an admin action every {_EVERY_S:g} s "
         f"for {seconds / 60:g} minutes, seed {seed}"
     )
     stage.start()

@@ -33,7 +33,7 @@ def _nothing(_stage: LocalStage, _host: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """Something that happens to a host. `hits` is False if not even the host's own clients may notice."""
+    """A fault or an admin action. `affects_clients`: the host's own clients may notice it."""
 
     begin: Callable[[LocalStage, str], None]
     end: Callable[[LocalStage, str], None] = _nothing
@@ -44,7 +44,7 @@ def _command(stage: LocalStage, host: str, *words: str) -> None:
     stage.lab.run(host, ["ctdbctl", *words], timeout_s=_DEED_LIMIT_S)
 
 
-# -- nodes and addresses come and go -------------------------------------------------------------------
+# -- adding and removing nodes and addresses -----------------------------------------------------------
 
 
 def _add_node(stage: LocalStage, host: str) -> None:

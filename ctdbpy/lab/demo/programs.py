@@ -17,7 +17,7 @@ _READ_BYTES: Final = 1 << 16
 
 
 class Program:
-    """One such program. `lines`: its reports so far. Its errors go to a file on the host's disk."""
+    """A client process. `lines`: its reports so far. Its errors go to a file on the host's disk."""
 
     def __init__(self, lab: Lab, host: str, module: str, arguments: Sequence[str], name: str) -> None:
         stdin_read, stdin_write = os.pipe()
@@ -56,25 +56,23 @@ class Program:
         self.lines += fresh
         if data == b"" and not self.is_done:
             said = self._log.read_text(encoding="utf-8", errors="replace").strip()
-            raise LabError(
-                f"cannot go on without '{self.name}': it has ended: {said[-600:] or 'without a word'}"
-            )
+            raise LabError(f"cannot go on without '{self.name}': it has ended: {said[-600:] or 'no output'}")
         return fresh
 
     def _read(self) -> bytes | None:
-        """Return new output. None: there is none yet. No bytes: the program has ended."""
+        """Return new output. None: there is none yet. No bytes: the program has exited."""
         try:
             return os.read(self._said.fileno(), _READ_BYTES)
         except BlockingIOError:
             return None
 
     def finish(self) -> None:
-        """Ask the program to end after its present piece of work."""
+        """Ask the process to exit after its current operation."""
         if not self._stdin.closed:
             self._stdin.close()
 
     def close(self) -> None:
-        """End the program."""
+        """Kill the process."""
         self.finish()
         self._said.close()
         self._process.close()

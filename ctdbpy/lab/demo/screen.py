@@ -45,7 +45,7 @@ class Screen:
             self.say(line)
 
     def table(self, rows: Sequence[tuple[str, str, bool | None]]) -> None:
-        """Print the results: what was measured, how much, and if that is right (None: it is not judged)."""
+        """Print the results: label, value, and whether the check passed (None: informational)."""
         self._end_line()
         width = max(len(what) for what, _, _ in rows)
         for what, found, is_right in rows:

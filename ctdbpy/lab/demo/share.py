@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A share and its patient client: when the connection ends, it connects again and repeats the operation."""
+"""An SMB client that reconnects and retries the operation when its connection breaks."""
 
 from __future__ import annotations
 
@@ -68,39 +68,39 @@ class Share:
         self.longest_us = 0
         self.reconnects = 0
 
-    # -- operations: a client that does not know if one was carried out may repeat it ---------------
+    # -- idempotent operations ------------------------------------------------------ ---------------
 
     def make_directory(self, path: str) -> None:
-        """Make a directory, unless it exists already."""
+        """Create a directory, unless it exists already."""
 
-        def deed(smb: smb3.SMB3) -> None:
+        def operation(smb: smb3.SMB3) -> None:
             self._close(
                 smb, self._open(smb, path, smb3structs.FILE_OPEN_IF, options=smb3structs.FILE_DIRECTORY_FILE)
             )
 
-        self._perform(deed)
+        self._perform(operation)
 
     def write(self, path: str, data: bytes) -> None:
         """Write a whole file, and flush it."""
 
-        def deed(smb: smb3.SMB3) -> None:
+        def operation(smb: smb3.SMB3) -> None:
             file = self._open(smb, path, smb3structs.FILE_OVERWRITE_IF)
             smb.writeFile(self._tree, file, data)
             smb.flush(self._tree, file)
             self._close(smb, file)
 
-        self._perform(deed)
+        self._perform(operation)
 
     def read(self, path: str) -> bytes:
-        """Read a whole file. Raises Refused."""
+        """Read a whole file. Raises ShareError."""
 
-        def deed(smb: smb3.SMB3) -> bytes:
+        def operation(smb: smb3.SMB3) -> bytes:
             file = self._open(smb, path, smb3structs.FILE_OPEN)
             content = self._read_all(smb, file)
             self._close(smb, file)
             return content
 
-        return self._perform(deed)
+        return self._perform(operation)
 
     def claim(self, path: str, content: bytes) -> bool:
         """Put this into a new file. Returns False if the file exists and has another content.
@@ -110,7 +110,7 @@ class Share:
         first.
         """
 
-        def deed(smb: smb3.SMB3) -> bool:
+        def operation(smb: smb3.SMB3) -> bool:
             file = self._open(smb, path, smb3structs.FILE_OPEN_IF, sharing=0)
             try:
                 found = self._read_all(smb, file)
@@ -124,7 +124,7 @@ class Share:
         until_s = time.monotonic() + _GIVE_UP_S
         while True:
             try:
-                return self._perform(deed)
+                return self._perform(operation)
             except Refused as refusal:
                 # Another writer has the file open, or our own connection to a lost node still has.
                 if refusal.status != nt_errors.STATUS_SHARING_VIOLATION or time.monotonic() > until_s:
@@ -132,17 +132,17 @@ class Share:
             time.sleep(_RETRY_S)
 
     def hold(self, path: str) -> Callable[[], None]:
-        """Open a file exclusively, until the returned function is called. Raises Refused."""
+        """Open a file exclusively, until the returned function is called. Raises ShareError."""
 
-        def deed(smb: smb3.SMB3) -> bytes:
+        def operation(smb: smb3.SMB3) -> bytes:
             return self._open(smb, path, smb3structs.FILE_OPEN_IF, sharing=0)
 
-        file = self._perform(deed)
+        file = self._perform(operation)
 
-        def let_go() -> None:
+        def release() -> None:
             self._perform(lambda smb: self._close(smb, file))
 
-        return let_go
+        return release
 
     def close(self) -> None:
         """Drop the connection."""
@@ -154,11 +154,11 @@ class Share:
 
     # -- private ----------------------------------------------------------------------------------
 
-    def _perform(self, deed: Callable[[smb3.SMB3], _T]) -> _T:
+    def _perform(self, operation: Callable[[smb3.SMB3], _T]) -> _T:
         until_s = time.monotonic() + _GIVE_UP_S
         while True:
             try:
-                answer = deed(self._session())
+                answer = operation(self._session())
             except SessionError as error:
                 status = error.get_error_code()
                 if status not in _STALE:
@@ -237,7 +237,7 @@ def _windows(path: str) -> str:
 
 
 def _connect_soon(_session: object, peer: tuple[str, int], timeout: float | None = None) -> socket.socket:
-    """Replaces impacket's function, which uses one time limit for both connecting and answers."""
+    """Replaces impacket's function, which uses one timeout for both connecting and answers."""
     made = socket.create_connection(peer, _CONNECT_LIMIT_S)
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     made.settimeout(timeout)

@@ -29,7 +29,7 @@ _SOURCE: Final = "/var/tmp/store"
 
 @dataclass(slots=True)
 class Result:
-    """The results, as rows of (what was measured, how much, is it right)."""
+    """The results, as rows of (label, value, passed)."""
 
     rows: list[tuple[str, str, bool | None]] = field(default_factory=list)
 
@@ -42,7 +42,7 @@ class Result:
 
 
 def play(stage: Stage, screen: Screen, mailboxes: int) -> Result:
-    """Run the demo on a cluster that is up. Raises LabError if it cannot go on."""
+    """Run the demo on a cluster that is up. Raises LabError if it cannot continue."""
     result = Result()
     screen.step(f"The cluster starts, with ctdbpyd: {stage.title}")
     stage.start()
@@ -87,7 +87,7 @@ def _say_where(stage: Stage, screen: Screen) -> None:
 def _show_locking(stage: Stage, screen: Screen, result: Result) -> None:
     first = stage.client("first", "hold", ADDRESSES[0], "locked.txt")
     stage.attend([first], lambda: bool(first.lines), limit_s=_STEP_LIMIT_S)
-    screen.say(f"through {ADDRESSES[0]}: opened for itself alone")
+    screen.say(f"through {ADDRESSES[0]}: opened exclusively")
     second = stage.client("second", "hold", ADDRESSES[1], "locked.txt")
     stage.attend([second], lambda: bool(second.lines), limit_s=_STEP_LIMIT_S)
     refused = second.lines[0].get("status") == nt_errors.STATUS_SHARING_VIOLATION

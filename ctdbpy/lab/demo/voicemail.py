@@ -82,7 +82,7 @@ def make_tree(root: Path, number: int) -> int:
 
 
 def check_tree(root: Path, number: int) -> list[str]:
-    """Return a line for each mistake in a copy of the store with this many mailboxes."""
+    """Return a line for each error in a copy of the store with this many mailboxes."""
     wrong: list[str] = []
     for mailbox in mailboxes(number):
         for path, content in files(mailbox):
@@ -99,7 +99,7 @@ def check_tree(root: Path, number: int) -> list[str]:
 
 
 def check_messages(root: Path, acknowledged: Iterable[Message]) -> list[str]:
-    """Return a line for each mistake in the messages that writers have left.
+    """Return a line for each error in the messages that writers have left.
 
     Every acknowledged message has to be there, complete, under a number of its own. None may be there twice
     or without an acknowledgement, and the numbers of an INBOX must have no gap.

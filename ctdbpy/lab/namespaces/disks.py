@@ -33,7 +33,7 @@ _FORGOTTEN = (
 
 
 def prepare(place: Place, host: str, addresses: Mapping[str, str], image: Path) -> None:
-    """Make the disk of `host`. `addresses`: the content of its /etc/hosts, as name to address."""
+    """Create the disk of `host`. `addresses`: the content of its /etc/hosts, as name to address."""
     disk = place.disk(host)
     for part in KEPT_PARTS + LOST_PARTS:
         (disk / part[1:]).mkdir(parents=True, exist_ok=True)
@@ -68,7 +68,7 @@ def _remove(directory: Path) -> None:
 
 
 def _put_tool(path: Path, module: str) -> None:
-    """Put a program of this source tree under its own name, as a package would install it."""
+    """Install a program of this source tree under its own name, as a package would install it."""
     root = Path(__file__).resolve().parents[3]
     path.parent.mkdir(parents=True, exist_ok=True)
     words = shlex.join([f"PYTHONPATH={root}", sys.executable, "-m", module])

@@ -165,7 +165,7 @@ class Console:
     def _hear(self, pid: int) -> None:
         job = self._jobs.get(pid)
         if job is None or job.caller is None:
-            return  # The command has just ended, and `_reap` has handled that.
+            return  # The command has just exited, and `_reap` has handled that.
         try:
             message = job.caller.recv(REQUEST_BYTES_MAX)
         except ConnectionError:
@@ -179,7 +179,7 @@ class Console:
             try:
                 os.killpg(pid, signal.SIGKILL)
             except ProcessLookupError:
-                pass  # The command has just ended.
+                pass  # The command has just exited.
 
     def _reap(self, _wakeup: socket.socket) -> None:
         try:
@@ -199,7 +199,7 @@ class Console:
                 self._let_go(job)
 
     def _let_go(self, job: _Job) -> None:
-        assert job.caller is not None, "a caller is let go once"
+        assert job.caller is not None, "a caller is disconnected once"
         self._selector.unregister(job.caller)
         job.caller.close()
         job.caller = None

@@ -74,16 +74,16 @@ def make_mounts_private() -> None:
 
 
 def enter_root(new_root: str) -> None:
-    """Make `new_root` (a mount point) the root directory and let go of the old one."""
+    """Make `new_root` (a mount point) the root directory and detach the old one."""
     os.chdir(new_root)
     # With "." twice, the old root directory is mounted over the new one, and needs no directory of its own.
     _check(_libc.pivot_root(b".", b"."), f"make '{new_root}' the root directory", "pivot_root")
-    _check(_libc.umount2(b".", _MNT_DETACH), "let go of the old root directory", "umount2")
+    _check(_libc.umount2(b".", _MNT_DETACH), "detach the old root directory", "umount2")
     os.chdir("/")
 
 
 def die_with_parent(signal_number: int) -> None:
-    """Have the kernel send this process `signal_number` when its parent ends for any reason."""
+    """Have the kernel send this process `signal_number` when its parent exits for any reason."""
     _check(
         _libc.prctl(_PR_SET_PDEATHSIG, signal_number, 0, 0, 0), "ask for the parent's death signal", "prctl"
     )

@@ -4,10 +4,10 @@
 A lab named NAME is one directory:
 
     layout.json        the lab's hosts, and what they are made of
-    keeper.json        pid and start time of the keeper, and of the owner if the lab has one
-    keeper.log         messages of the keeper, the switch and the hosts
+    keeper.json        pid and start time of the supervisor, and of the owner if the lab has one
+    keeper.log         messages of the supervisor, the switch and the hosts
     control            Unix socket of the switch
-    power/switch       another one, /power/switch on every node: nodes switch power with it
+    power/switch       Unix socket for fencing, /power/switch on every node
     cluster/           stands in for the cluster file system, /cluster on every node
     hosts/HOST/console Unix socket on which the host takes commands
     hosts/HOST/disk/   the host's own /etc, /run, /tmp and parts of /var
@@ -33,8 +33,8 @@ _SOCKET_PATH_MAX = 100
 _SPACE_BYTES_MIN = 1 << 30
 _YOUNG_S = 60.0
 
-# A host's own parts of the file system: those that a power cut leaves, and those that it empties. Everything
-# else is the machine's, and read-only.
+# A host's private directories: those that survive a power cut, and those that do not. Everything else is
+# shared with the machine, read-only.
 KEPT_PARTS = (
     "/etc",
     "/var/lib/ctdb",
@@ -95,15 +95,15 @@ class Actor:
 
 
 def _processes() -> int:
-    """Which processes this one sees: the number of its process namespace."""
+    """Return the inode number of this process's pid namespace."""
     return os.stat("/proc/self/ns/pid").st_ino
 
 
 @dataclass(frozen=True, slots=True)
 class Keeping:
-    """A lab's keeper process, and its owner (None: the lab stays up until it is told to go down).
+    """A lab's supervisor (`keeper`) and its owner (None: the lab stays up until it is taken down).
 
-    processes: the process namespace in which their process ids count.
+    processes: the pid namespace in which their pids are valid.
     """
 
     keeper: Actor
@@ -112,7 +112,7 @@ class Keeping:
 
     def is_leftover(self) -> bool:
         if self.processes != _processes():
-            return False  # A container that shares the directory has it, or the machine around this one.
+            return False  # The lab belongs to another container, or to this container's host.
         return not self.keeper.is_alive() or (self.owner is not None and not self.owner.is_alive())
 
 
@@ -163,7 +163,7 @@ class Place:
         self._write("keeper.json", keeping)
 
     def keeping(self) -> Keeping | None:
-        """Return the lab's keeper and owner; None while the lab is being built or removed."""
+        """Return the lab's supervisor and owner; None while the lab is being built or removed."""
         try:
             fields = json.loads((self.root / "keeper.json").read_text(encoding="utf-8"))
         except FileNotFoundError:
@@ -182,7 +182,7 @@ class Place:
 
 
 def create(name: str, *, on_disk: bool = False) -> Place:
-    """Make the directory of a new lab. Raises `LabError` if the name is taken or not valid."""
+    """Create the directory of a new lab. Raises `LabError` if the name is taken or not valid."""
     if not name or not all(letter.isalnum() or letter in "-_." for letter in name) or name.startswith("."):
         raise LabError(f"cannot name a lab '{name}': use letters, digits, '-', '_' and '.'")
     if find(name) is not None:
@@ -224,7 +224,7 @@ def every() -> Iterator[Place]:
 
 
 def sweep(*, patience_s: float = 5.0) -> list[str]:
-    """Remove labs whose owner or keeper has died, and return their names. Labs in use are not touched."""
+    """Remove labs whose owner or supervisor has died, and return their names. Labs in use are not touched."""
     swept = []
     for place in every():
         keeping = place.keeping()
@@ -241,18 +241,16 @@ def sweep(*, patience_s: float = 5.0) -> list[str]:
 
 
 def end_keeper(keeper: Actor, *, patience_s: float) -> None:
-    """Wait for a keeper to end by itself, then kill it. Its lab ends with it."""
+    """Wait for a supervisor to exit, and kill it after the timeout. Its lab goes down with it."""
     if wait_gone(keeper, timeout_s=patience_s):
         return
     os.kill(keeper.pid, signal.SIGKILL)
     if not wait_gone(keeper, timeout_s=patience_s):
-        raise LabError(
-            f"cannot end the lab's keeper, process {keeper.pid}: it survived SIGKILL for {patience_s:g} s"
-        )
+        raise LabError(f"cannot stop lab supervisor {keeper.pid}: it survived SIGKILL for {patience_s:g} s")
 
 
 def wait_gone(actor: Actor, *, timeout_s: float) -> bool:
-    """Wait until a process has ended; False if it has not within `timeout_s`."""
+    """Wait until a process has exited; False if it has not within `timeout_s`."""
     deadline_s = time.monotonic() + timeout_s
     while actor.is_alive():
         if time.monotonic() >= deadline_s:

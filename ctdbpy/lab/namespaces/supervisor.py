@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The lab's keeper: the only process outside the lab. It ends the lab and deletes its directory.
+"""The lab's supervisor: the only process outside its namespaces. It stops and deletes the lab.
 
-It does so when it is told to, or when the lab's owner dies. If the keeper itself is killed, the kernel kills
-the switch, and with it every host. Then only the directory is left, which `places.sweep` finds.
+It does so when it is told to, or when the lab's owner dies. If the supervisor itself is killed, the kernel
+kills the switch, and with it every host. Then only the directory is left, which `state_dirs.sweep` finds.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from ctdbpy.lab.namespaces.state_dirs import Actor, Keeping, Place
 
 
 def main() -> None:
-    """Keep the lab named on the command line. With owner pid 0 it stays up until it is told to go down."""
+    """Supervise the lab named on the command line. With owner pid 0 it stays up until it is taken down."""
     name, root, owner_pid, ready_fd = sys.argv[1:]
     place = Place(name, Path(root))
     ready = int(ready_fd)
@@ -55,7 +55,7 @@ def _start_switch(place: Place, ready: int) -> int:
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     kernel.die_with_parent(signal.SIGKILL)
     if select.select([lifeline_read], [], [], 0)[0]:
-        os._exit(1)  # The keeper died before this process was set to die with it.
+        os._exit(1)  # The supervisor died before this process was set to die with it.
     try:
         switch.main(place, ready)
     except (LabError, OSError) as error:

@@ -3,8 +3,8 @@
 
 It lives in namespaces of its own, so nothing in the lab touches the machine's network or mounts. When it is
 killed, the kernel ends every host with it. It serves one JSON request per connection on the lab's control
-socket. If it cannot carry out a request, it answers `{"error": ...}`. Nodes can use it as well, like a
-managed power strip: `lab.power` shows their requests.
+socket. If it cannot execute a request, it answers `{"error": ...}`. Nodes can use it as well, like a
+PDU: `lab.power` shows their requests.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class Host:
     cuts: dict[str, str] = field(default_factory=dict)
     #: (side, address) of each peer that does not get this host's packets.
     silenced: set[tuple[str, str]] = field(default_factory=set)
-    #: By side: the long line at whose far end this host is.
+    #: For each side: the WAN link behind which this host is.
     lines: dict[str, Line] = field(default_factory=dict)
 
     @property
@@ -103,7 +103,7 @@ class Switch:
         self._hosts = hosts_of(self._layout)
         self._fuse_server: subprocess.Popen[bytes] | None = None
         self._is_up = True
-        #: How many long lines there have been. Each has a bridge of its own name.
+        #: Counts the WAN links created so far, to give each bridge a unique name.
         self._lines = 0
         self._deeds: dict[str, Callable[[dict[str, str]], object]] = {
             "status": lambda _request: self.status(),
@@ -135,7 +135,7 @@ class Switch:
             lines += [f"link add {side} type bridge mcast_snooping 0", f"link set {side} up"]
         _ip(lines)
         for setting in Path("/proc/sys/net/bridge").glob("bridge-nf-call-*"):
-            # A real switch runs no firewall, and costs the sender no processor time for it. Each network
+            # A real switch runs no firewall, and costs the sender no CPU time for it. Each network
             # namespace has its own setting.
             setting.write_text("0")
         addresses: dict[str, str] = {}
@@ -149,7 +149,7 @@ class Switch:
         self.power_on(list(self._hosts.values()))
 
     def serve(self, control: socket.socket, strip: socket.socket) -> None:
-        """Answer requests until told to go down. Requests that arrive on `strip` are from nodes."""
+        """Answer requests until told to go down. Requests that arrive on `pdu` are from nodes."""
         wakeup, wakeup_write = socket.socketpair()
         wakeup.setblocking(False)
         wakeup_write.setblocking(False)
@@ -183,7 +183,7 @@ class Switch:
                 raise LabError(f"cannot power on '{host.name}': {report}")
 
     def power_off(self, host: Host) -> None:
-        """Switch a host off: all its processes end at once, and its peers get no packet about it."""
+        """Power a host off: all its processes end at once, and its peers get no packet about it."""
         pid = self._pid(host)
         # Cables first: the kernel closes the sockets of a killed process properly, but a dead machine sends
         # nothing. The cables may be gone already, if an earlier attempt has failed half-way.
@@ -210,7 +210,7 @@ class Switch:
         host.is_frozen = True
 
     def thaw(self, host: Host) -> None:
-        """Let all processes of a paused host go on."""
+        """Resume all processes of a paused host."""
         for other, _state in _processes(self._pid(host)):
             _signal(other, signal.SIGCONT)
         host.is_frozen = False
@@ -253,7 +253,7 @@ class Switch:
             self._set_cables(host)
 
     def silence(self, host: Host, peer: Host, side: str) -> None:
-        """Drop what a host sends to one peer. It still hears the peer, and all others still hear it."""
+        """Drop a host's packets to one peer. The reverse direction and other peers are not affected."""
         for each in self._sides(host, side):
             if each in peer.sides:
                 host.silenced.add((each, peer.address(each)))
@@ -261,7 +261,7 @@ class Switch:
             self._set_neighbours(host)
 
     def mend(self, host: Host) -> None:
-        """Connect all cables of a host again, and let all others hear it."""
+        """Undo all `cut` and `silence` calls for a host."""
         host.cuts.clear()
         if host.pid is not None:
             self._set_cables(host)
@@ -271,7 +271,7 @@ class Switch:
         host.silenced.clear()
 
     def delay(self, hosts: list[Host], side: str, distance: Distance) -> None:
-        """Put hosts at the far end of a long line: near each other, and far from all others."""
+        """Put these hosts together behind one WAN link."""
         names = {host.name for host in hosts}
         for each in {each for host in hosts for each in self._sides(host, side)}:
             line = hosts[0].lines.get(each)
@@ -294,7 +294,7 @@ class Switch:
                     old.close()
 
     def _set_neighbours(self, host: Host) -> None:
-        """Direct packets for these peers to a card that does not exist. Replies to ARP still arrive."""
+        """Send packets for silenced peers to an unused MAC address. ARP replies still arrive."""
         lines = [
             f"neigh replace {address} lladdr {_NOBODYS_CARD} dev {host.interface(side)} nud permanent"
             for side, address in host.silenced
@@ -322,7 +322,7 @@ class Switch:
             lines.append(f"link set {host.port(side)} {'down' if manner == 'pulled' else 'up'}")
         _ip(lines)
 
-    # --- the rest ---------------------------------------------------------------------------------
+    # --- requests ---------------------------------------------------------------------------------
 
     def status(self) -> list[dict[str, object]]:
         """Return a row for each host."""
@@ -340,7 +340,7 @@ class Switch:
         ]
 
     def down(self) -> None:
-        """End the lab. The kernel kills every host when this process has ended."""
+        """Stop the lab. The kernel kills every host when this process has exited."""
         self._is_up = False
 
     def _welcome(
@@ -362,14 +362,14 @@ class Switch:
                 if message:
                     caller.send(answer(message))
             except OSError:
-                pass  # The caller did not wait. Its request has been carried out all the same.
+                pass  # The caller did not wait. Its request has been executed anyway.
 
     def _answer(self, message: bytes) -> bytes:
         try:
             request = json.loads(message)
-            deed = self._deeds.get(request["deed"])
+            deed = self._deeds.get(request["action"])
             if deed is None:
-                raise LabError(f"cannot do '{request['deed']}': the switch knows {', '.join(self._deeds)}")
+                raise LabError(f"cannot do '{request['action']}': the switch knows {', '.join(self._deeds)}")
             answer: dict[str, object] = {"result": deed(request)}
         except (LabError, OSError) as error:
             answer = {"error": str(error)}
@@ -536,15 +536,15 @@ def _processes(init: int) -> list[tuple[int, str]]:
                     stat = (entry / "stat").read_text(encoding="ascii", errors="replace")
                     found.append((int(entry.name), stat.rpartition(")")[2].split()[0]))
             except OSError:
-                pass  # The process has just ended.
+                pass  # The process has just exited.
     return found
 
 
 def _stands(state: str, is_told: bool) -> bool:
-    """Return whether a process can do nothing more.
+    """Return whether a process can no longer run its own code.
 
     A process in the kernel (state D) stops before it returns to its own code. One that waits in vfork for a
-    stopped child stays there until both go on.
+    stopped child stays there until both continue.
     """
     return state in "TtZX" or (state == "D" and is_told)
 

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A long line between some hosts of a lab and all others: it takes time, and loses some of its packets.
+"""Emulates a WAN link between some hosts of a lab and all others, with delay, jitter and packet loss.
 
 The hosts at the far end share a bridge. A process carries frames between that bridge and the lab's own one.
-It works in user space, because the kernels of many test machines have no netem. If the process ends, the line
-is cut.
+It works in user space, because the kernels of many test machines have no netem. If the process exits, the
+link is cut.
 
-    LINE-a ── process ── LINE-b      two network devices of this process, each in one of the bridges
+    LINK-a ── process ── LINK-b      two TAP devices of this process, one in each bridge
 """
 
 from __future__ import annotations
@@ -33,20 +33,20 @@ _ROUND_TRIP_MS_MAX: Final = 60_000.0
 _TUNSETIFF: Final = 0x400454CA
 _IFF_TAP_WITHOUT_HEADER: Final = 0x0002 | 0x1000
 _FRAME_BYTES_MAX: Final = 65536
-#: Frames that are under way in one direction. Further ones are lost, as in a router whose buffer is full.
+#: Frames in flight in one direction. Further ones are lost, as in a router whose buffer is full.
 _FRAMES_MAX: Final = 50_000
 #: Frames that are read from one device before the other one has its turn.
 _FRAMES_A_TURN: Final = 64
-#: A busy machine must not make the line longer than it was asked to be.
+#: A busy machine must not add to the configured delay.
 _NICENESS: Final = -15
 
 
 @dataclass(frozen=True, slots=True)
 class Distance:
-    """What a line does to frames.
+    """The properties of a WAN link.
 
-    round_trip_ms: Both ways together. jitter_ms: Each way takes up to this much longer, by chance; frames
-    stay in order. loss_percent: Of the frames in each direction; with 100 the line is cut.
+    jitter_ms: the maximum random extra delay in each direction; frames stay in order. loss_percent: applies
+    to each direction; 100 cuts the link.
     """
 
     round_trip_ms: float = 0.0
@@ -54,7 +54,7 @@ class Distance:
     loss_percent: float = 0.0
 
     def __post_init__(self) -> None:
-        """Raise `LabError` if no line can be like that."""
+        """Raise `LabError` if a value is out of range."""
         for name, value, limit in (
             ("round trip", self.round_trip_ms, _ROUND_TRIP_MS_MAX),
             ("jitter", self.jitter_ms, _ROUND_TRIP_MS_MAX),
@@ -65,7 +65,7 @@ class Distance:
 
     @property
     def is_none(self) -> bool:
-        """True if the hosts are where all others are."""
+        """True if there is no delay and no loss, so that no link is needed."""
         return self == Distance()
 
     def __str__(self) -> str:
@@ -74,7 +74,7 @@ class Distance:
 
 
 class Line:
-    """A line from the switch's bridge `near` to a new bridge `name`, in this process's network."""
+    """A link from the switch's bridge `near` to a new bridge `name`, in this process's network."""
 
     def __init__(self, name: str, near: str, distance: Distance, run_ip: Callable[[list[str]], None]) -> None:
         self.name = name
@@ -108,7 +108,7 @@ class Line:
             raise
 
     def set(self, distance: Distance) -> None:
-        """Change the line. Frames that are under way arrive as they would have."""
+        """Change the profile. Frames in flight are not affected."""
         self.distance = distance
         assert self._process.stdin is not None
         words = (distance.round_trip_ms, distance.jitter_ms, distance.loss_percent)
@@ -119,7 +119,7 @@ class Line:
             raise LabError(f"cannot change line '{self.name}': its process has ended") from None
 
     def close(self) -> None:
-        """Remove the line and the bridge at its far end."""
+        """Remove the link and the bridge at its far end."""
         self._end()
         self._run_ip([f"link delete {self.name}"])
 
@@ -136,7 +136,7 @@ class Line:
 
 
 class _Way:
-    """One direction of a line: the frames that are under way, in order."""
+    """One direction of a link, with its queue of frames in flight."""
 
     def __init__(self, source: int, target: int) -> None:
         self.source = source
@@ -145,7 +145,7 @@ class _Way:
         self._last_s = 0.0
 
     def take(self, distance: Distance, random: Random) -> None:
-        """Take frames from the source, and decide on each when it arrives and whether it is lost."""
+        """Read frames from the source, and drop each one or schedule its arrival."""
         began_s = time.monotonic() + distance.round_trip_ms / 2000
         for _ in range(_FRAMES_A_TURN):
             try:
@@ -169,11 +169,11 @@ class _Way:
 
 
 def main() -> None:
-    """Carry frames between two new devices until stdin ends. Each line on stdin is a new distance."""
+    """Forward frames between two new TAP devices until EOF on stdin. Each input line is a new profile."""
     near, far = (_open_device(name) for name in sys.argv[1:])
     with contextlib.suppress(OSError):
         os.setpriority(os.PRIO_PROCESS, 0, _NICENESS)
-        # Where the kernel shares processors by session, niceness counts only within one.
+        # With autogroup scheduling, niceness counts only within a session.
         os.setsid()
         Path("/proc/self/autogroup").write_text(str(_NICENESS), encoding="ascii")
     random = Random()
@@ -202,7 +202,7 @@ def _read_distance(stream: IO[bytes]) -> Distance | None:
 
 
 def _open_device(name: str) -> int:
-    """Create a network device. What others send to it can be read, and what is written comes from it."""
+    """Create a TAP device, and return its descriptor."""
     descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
     fcntl.ioctl(descriptor, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _IFF_TAP_WITHOUT_HEADER))
     return descriptor

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The stack that people run, in a lab: a chosen Samba, a real cluster file system, a domain.
+"""A production-like stack in a lab: a chosen Samba, a real cluster file system, a domain.
 
     with Stack(StackSpec(nodes=3, samba="4.25", fs="cephfs", domain=True), "ctdbpy") as stack:
         stack.lab.power_off("n1")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""An Active Directory domain for a stack: a Samba domain controller, and what makes the nodes its member."""
+"""An Active Directory domain for a stack: runs a Samba domain controller, and joins the nodes."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ from ctdbpy.lab.namespaces import state_dirs
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Where Debian has a version of Samba."""
+    """The Debian suite that provides a version of Samba."""
 
     suite: str
     is_backport: bool = False
@@ -121,7 +121,7 @@ def _bootstrap(base: Path, release: Release) -> None:
 
 
 def _satisfy(base: Path, wanted: Sequence[str]) -> None:
-    """Install what has not been asked for before. An entry is written as in `Depends:`."""
+    """Install the packages that no earlier call has installed. Entries have the syntax of `Depends:`."""
     asked = base / "var/lib/lab-packages"
     present = asked.read_text(encoding="utf-8").splitlines() if asked.exists() else []
     if missing := [each for each in wanted if each not in present]:

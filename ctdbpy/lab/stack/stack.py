@@ -146,13 +146,13 @@ class Stack:
         self.wait_serving()
 
     def boot(self, host: str) -> None:
-        """Give a node its power back, and start what its units would start."""
+        """Power a node on, mount its file system and start its daemon."""
         self.lab.power_on(host)
         self.storage.mount(host)
         self.cluster.start(host)
 
     def copy_out(self, host: str) -> Path:
-        """Return a directory with a copy of the share, as a node reads them."""
+        """Return a directory with a copy of the share, as a node reads it."""
         copy = self.lab.shell(host, "mktemp -d").strip()
         self.lab.shell(host, f"cp -R /cluster/{self.share}/. {copy}", timeout_s=_COPY_TIMEOUT_S)
         return self.lab.path(host, copy)

@@ -31,7 +31,7 @@ _CEPH_KEYS: Final = "/etc/ceph/keyring"
 
 
 class Storage(ABC):
-    """A file system for the nodes of one lab. The class says what that lab needs."""
+    """A file system for the nodes of one lab. The class variables say what that lab needs."""
 
     title: ClassVar[str]
     #: The setting `storage driver` for it.
@@ -45,7 +45,7 @@ class Storage(ABC):
 
     @abstractmethod
     def create(self) -> None:
-        """Make the file system, and start its servers."""
+        """Create the file system, and start its servers."""
 
     @abstractmethod
     def mount(self, host: str) -> None:
@@ -71,10 +71,10 @@ class SharedDirectory(Storage):
     cluster = "fuse"
 
     def create(self) -> None:
-        """The lab has made it."""
+        """Nothing to do: the lab has created the directory."""
 
     def mount(self, host: str) -> None:
-        """A node has it from its boot."""
+        """Nothing to do: a node mounts it at boot."""
 
     def wait_healthy(self) -> None:
         """It has nothing to recover."""
@@ -213,7 +213,7 @@ class Gluster(Storage):
 
 
 class GlusterServers(Gluster):
-    """The same volume, with its bricks on three hosts that are no nodes."""
+    """The same volume, with its bricks on three hosts that are not nodes."""
 
     title = "GlusterFS on other hosts"
     servers = tuple(f"fs{number}" for number in range(_REPLICAS))

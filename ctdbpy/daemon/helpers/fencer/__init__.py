@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The process that switches nodes off by built-in fence devices, even if no memory is left."""
+"""The fencer: a process that operates the built-in fence devices, even if the host is out of memory."""

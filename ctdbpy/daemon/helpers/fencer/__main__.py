@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Starts the fencer. The daemon runs `python -m ctdbpy.daemon.helpers.fencer FD`; FD is one end of a pair of stream sockets.
+"""The fencer's entry point. Its argument is the descriptor of a stream socket to the daemon.
 
 Everything that needs files, modules or more memory happens before the loop begins: reading secrets, opening
 sockets, loading OpenSSL.
@@ -59,7 +59,7 @@ def _warm_up(cipher: Callable[[], AesCbc]) -> None:
         block = bytes(BLOCK_BYTES)
         cipher().decrypt(block, block, cipher().encrypt(block, block, block))
     except HostError:
-        # The first order reports it.
+        # The first request reports the error.
         return
     for digest in ("sha1", "sha256"):
         hmac.digest(block, block, digest)

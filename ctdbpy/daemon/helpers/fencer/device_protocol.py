@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Conversations with fence devices, without sockets and clocks.
+"""Sans-I/O building blocks for the protocols of fence devices.
 
-A talk is a generator. It yields what to send and how long to wait, and gets the next datagram, or None when
-the time is over. So a protocol reads from top to bottom, and `ctdbpy.daemon.helpers.fencer.loop` can hold several talks at
-once.
+An `Exchange` is a generator. It yields what to send and how long to wait, and receives the next datagram, or
+None after a timeout. So a protocol reads from top to bottom, and `loop` can run several exchanges
+concurrently.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from ctdbpy.errors import CtdbpyError
 
 T = TypeVar("T")
 
-#: A request is sent again after each of these times. Devices are slow, but 4 s without an answer mean that
-#: the device is not there, and then the next device gets its turn.
+#: A request is retransmitted after each of these intervals. Devices are slow, but after 4 s without a
+#: response a device counts as unreachable, and the next one is tried.
 WAITS_S: Final = (0.2, 0.4, 0.8, 1.2, 1.4)
-#: How often a device is asked whether the host is off by now.
+#: How often the power state is polled after a command.
 LOOK_S: Final = 0.1
-#: The order is given again if the host is still on after this time.
+#: The command is repeated if the host is still on after this time.
 AGAIN_S: Final = 3.0
-#: After a refused order the host has this long to go off all the same: it may be on its way already.
+#: After a refused command, keep polling for this long: the host may be powering off already.
 REFUSED_S: Final = 1.0
 
 
@@ -31,8 +31,8 @@ REFUSED_S: Final = 1.0
 class Ask:
     """Send `data`, and wait for a datagram.
 
-    Without data, wait on. `wait_s` None: until the time set before. new_port: `data` is the last datagram
-    from this socket, and the talk goes on at once from another one.
+    data None: only wait. wait_s None: keep the previous deadline. new_port: send `data`, then continue
+    immediately from a new socket.
     """
 
     data: bytes | None
@@ -44,7 +44,7 @@ Talk = Generator[Ask, bytes | None, T]
 
 
 class DeviceError(CtdbpyError):
-    """A device does not do what it is asked for."""
+    """A device has refused a request, or failed to execute it."""
 
 
 class NoAnswer(DeviceError):
@@ -55,7 +55,7 @@ class NoAnswer(DeviceError):
 
 
 class TimeUp(CtdbpyError):
-    """The device's time limit is over. The loop raises this inside of the talk."""
+    """The device's timeout has expired. The loop throws this into the exchange."""
 
 
 def exchange(
@@ -80,19 +80,19 @@ def pause(seconds: float) -> Talk[None]:
 
 
 class Power(Protocol):
-    """A device that can switch one host."""
+    """A device that controls the power of one host."""
 
     def open(self) -> Talk[None]:
-        """Log in, if the device wants that."""
+        """Log in, if the device requires it."""
 
     def is_on(self) -> Talk[bool]:
         """Whether the host has power."""
 
     def turn(self, *, on: bool) -> Talk[None]:
-        """Switch the host. It may take a moment until `is_on` changes."""
+        """Power the host on or off. It may take a moment until `is_on` changes."""
 
     def close(self) -> bytes | None:
-        """The datagram that logs out, if one is needed. It is sent however the talk has ended."""
+        """Return the logout datagram, if one is needed. It is sent even after an error."""
 
 
 def status(power: Power) -> Talk[str]:
@@ -102,10 +102,10 @@ def status(power: Power) -> Talk[str]:
 
 
 def switch(power: Power, *, on: bool) -> Talk[str]:
-    """Switch the host, and wait until the device reports the new state.
+    """Power the host on or off, and wait until the device reports the new state.
 
-    Only that state counts. An accepted order may fail, and many controllers refuse to switch off a host that
-    is off already.
+    Only the reported state counts: an accepted command may fail, and many BMCs refuse to power off a host
+    that is off already.
     """
     wanted = "on" if on else "off"
     yield from power.open()
@@ -120,7 +120,7 @@ def switch(power: Power, *, on: bool) -> Talk[str]:
                 if not (yield from _reaches(power, REFUSED_S, on=on)):
                     raise
                 break
-            failure = DeviceError(f"it accepts the order, but the host does not go {wanted}")
+            failure = DeviceError(f"it accepts the command, but the host does not go {wanted}")
             is_done = yield from _reaches(power, AGAIN_S, on=on)
     except TimeUp as time_up:
         raise failure or time_up from None
@@ -128,7 +128,7 @@ def switch(power: Power, *, on: bool) -> Talk[str]:
 
 
 def _reaches(power: Power, limit_s: float, *, on: bool) -> Talk[bool]:
-    """Ask until the host is in this state. False if it is not after pauses of `limit_s` in all."""
+    """Poll until the host is in this state. Returns False once the pauses add up to `timeout_s`."""
     for _ in range(round(limit_s / LOOK_S)):
         if (yield from power.is_on()) is on:
             return True

@@ -17,14 +17,14 @@ from ctdbpy.daemon.helpers.fencer.device_protocol import DeviceError, Power
 from ctdbpy.daemon.helpers.fencer.ipc import Device
 from ctdbpy.errors import ConfigError, HostError
 
-#: A longer file is taken for a mistake: no secret is that long.
+#: A longer file is an error: no secret is that long.
 _SECRET_BYTES_MAX: Final = 256
 
 
 class NetworkDevice:
-    """A device that is reached by datagrams.
+    """A device that is reached over UDP.
 
-    The socket for the next talk is opened in advance, as opening one takes memory.
+    The socket for the next exchange is opened in advance, because opening one needs kernel memory.
     """
 
     def __init__(self, device: Device, cipher: Callable[[], AesCbc]) -> None:
@@ -65,7 +65,7 @@ class NetworkDevice:
             raise DeviceError(f"it cannot be reached: {error.strerror}") from None
 
     def change_port(self) -> None:
-        """Take a new socket: some controllers know a session by its port, even after it has ended.
+        """Switch to a new socket: some BMCs identify a session by its port, even after logout.
 
         If the kernel has no memory for one, the old socket stays. Most controllers do not mind.
         """
@@ -74,7 +74,7 @@ class NetworkDevice:
             old.close()
 
     def power(self) -> Power:
-        """The protocol for one talk. Raises DeviceError if secrets are missing."""
+        """Create the protocol object for one exchange. Raises DeviceError if secrets are missing."""
         options = self._options
         if len(self._secrets) < len(self._device.secrets):
             raise DeviceError(self._trouble)

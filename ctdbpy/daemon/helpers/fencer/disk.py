@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The disk heartbeat's process. The daemon runs `python -m ctdbpy.daemon.helpers.fencer.disk FD`, as `ctdbpy.daemon.helpers.fencer`.
+"""The disk heartbeat process. Its argument is the descriptor of a stream socket to the daemon.
 
-It alone touches the shared disk, and waits as long as the disk does. The daemon notices the silence. When the
-daemon is killed, this process tells the other nodes.
+Only this process accesses the shared disk, so only it blocks if the disk hangs. The daemon notices the
+missing reports. If the daemon is killed, this process tells the other nodes.
 """
 
 from __future__ import annotations
@@ -44,12 +44,12 @@ from ctdbpy.daemon.helpers.fencer.shared_memory import MEMORY_BYTES, Mailbox
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, write_back_free
 
-#: After the daemon was killed, other nodes have this long to ask whether this one has given up.
+#: After the daemon was killed, this process confirms fence requests of other nodes for this long.
 LINGER_S: Final = 30.0
 _PR_SET_PDEATHSIG: Final = 1
 #: The end of this node's lease, on the page that daemon and guard share (`net.lease_page`).
 _LEASE: Final = struct.Struct("<8xq")
-#: What a device answers about a node in each state.
+#: The power state that is reported for each state of a peer.
 _POWER: Final = {
     DiskSight.ALIVE: "on",
     DiskSight.STILL: "on",
@@ -58,7 +58,7 @@ _POWER: Final = {
 
 
 class Heartbeat:
-    """Reads and writes the disk, until the daemon has ended and the others know it."""
+    """Reads and writes the disk, until the daemon has exited and the others know it."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class Heartbeat:
         answers: Mailbox,
     ) -> None:
         self._daemon = daemon
-        #: A descriptor of the daemon's process.
+        #: A pidfd of the daemon.
         self._daemon_fd = daemon_fd
         self._lease = lease
         self._orders = orders
@@ -83,7 +83,7 @@ class Heartbeat:
         self._ends_s: float | None = None
 
     def run(self) -> None:
-        """Take a turn every READ_S, and at once when the daemon has an order."""
+        """Read and write the disk every READ_S, and immediately after a request from the daemon."""
         poll = select.poll()
         poll.register(self._daemon, select.POLLIN)
         poll.register(self._orders.wake_fd, select.POLLIN)
@@ -112,7 +112,7 @@ class Heartbeat:
                     self._tell(self._state_of(number, pnn))
                 case Stop(number):
                     self._beats.drop(number)
-                    self._tell(Answer(number, error="it was given up"))
+                    self._tell(Answer(number, error="it was cancelled"))
                 case DiskEnd():
                     self._beats.end()
                     self._ends_s = time.monotonic()
@@ -166,21 +166,21 @@ class Heartbeat:
                 )
             case EndDaemon():
                 self._tell(
-                    Note(False, "the other nodes ask this one to give up, and its daemon hangs: it is ended")
+                    Note(False, "killing the hung daemon, because other nodes ask this node to self-fence")
                 )
                 signal.pidfd_send_signal(self._daemon_fd, signal.SIGKILL)
 
     def _tell(self, message: Message) -> None:
-        # If the daemon does not read, the disk matters more.
+        # If the mailbox is full, the message is dropped: the heartbeat must not wait for the daemon.
         self._answers.write(pack(message))
 
 
 def main(descriptor: int) -> int:
-    """Serve until the daemon ends, and a little longer."""
+    """Serve until the daemon exits, and a little longer."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     daemon_fd = os.pidfd_open(os.getppid())
-    # The daemon's helpers are killed when it dies. This one tells the other nodes.
+    # Helpers are normally killed when the daemon dies. This one must survive to tell the other nodes.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, 0, 0, 0, 0)
     daemon = socket.socket(fileno=descriptor)
     received = receive(daemon, 4)

@@ -15,17 +15,17 @@ _MAKE = "make room for it: truncate -s 1M FILE, or for a device dd if=/dev/zero 
 
 
 class DiskFile:
-    """Reads and writes without the kernel's cache. Each call may take as long as the disk does."""
+    """Bypasses the page cache. Each call blocks for as long as the disk takes."""
 
     def __init__(self, path: str) -> None:
         self._path = path
-        # Direct access needs memory that begins with a page.
+        # O_DIRECT needs page-aligned memory.
         self._memory = mmap.mmap(-1, AREA_BYTES)
         self._view = memoryview(self._memory)
         self._fd = -1
 
     def open(self) -> None:
-        """Open it, and check that nothing else lies there. Raises HostError."""
+        """Open the disk, and check that it contains no foreign data. Raises HostError."""
         flags = os.O_RDWR | os.O_DSYNC | os.O_CLOEXEC
         try:
             try:
@@ -33,7 +33,7 @@ class DiskFile:
             except OSError as error:
                 if error.errno != errno.EINVAL:
                     raise
-                # Some file systems, such as tmpfs, know no direct access.
+                # Some file systems, such as tmpfs, do not support O_DIRECT.
                 self._fd = os.open(self._path, flags)
             size = os.preadv(self._fd, [self._view], 0)
         except OSError as error:
@@ -61,7 +61,7 @@ class DiskFile:
         return self._fd >= 0
 
     def close(self) -> None:
-        """Open it anew the next time: the path may lead to another device by then."""
+        """Close the disk. The path may refer to another device when it is reopened."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
@@ -84,5 +84,5 @@ def _slot(block: bytes) -> Slot | None:
     try:
         return Slot.unpack(block)
     except ProtocolError:
-        # As if nothing new was written. Another host may be writing it just now.
+        # Treat the block as unchanged. Another host may be writing it right now.
         return None

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The beginning of each process of this room: the daemon's first message, with file descriptors."""
+"""Receives the daemon's first message, which carries file descriptors."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ HELLO_BYTES_MAX: Final = 1 << 16
 
 
 def receive(daemon: socket.socket, count: int) -> tuple[Message, Sequence[int]] | None:
-    """Wait for the message and this many descriptors. None if the daemon has ended before."""
+    """Wait for the message and this many descriptors. None if the daemon has exited before."""
     data, descriptors, _flags, _address = socket.recv_fds(daemon, HELLO_BYTES_MAX, count)
     received = bytearray(data)
     while data and not received.endswith(b"\n"):

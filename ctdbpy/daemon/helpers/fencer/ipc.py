@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Messages between the daemon and the processes that fence: one by built-in devices, one by a shared disk.
+"""Messages between the daemon and its two fencing helpers: the fencer and the disk heartbeat process.
 
-They are lines of JSON. The daemon first sends a `Hello` or `DiskHello` by their socket, with three file
-descriptors: memory, and an eventfd for each direction. All else goes through two `Mailbox`es in that memory.
-The daemon sends `Order`s and `Stop`s. The process answers each order with one `Answer`, and sends `Note`s for
-the log.
+Messages are lines of JSON. The daemon first sends a `FencerHello` or `DiskHello` over the socket, with three
+file descriptors: shared memory, and an eventfd for each direction. Everything else goes through two
+`Mailbox`es in that memory. The helper answers each `FenceRequest` with one `FenceReply`, and may send
+`LogLine`s.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Device:
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """The devices, which orders name by their position."""
+    """The list of devices. Requests refer to them by index."""
 
     devices: tuple[Device, ...]
     realtime: bool = False
@@ -51,7 +51,7 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """Use a device."""
+    """Execute an action on a device."""
 
     number: int
     device: int
@@ -61,14 +61,14 @@ class Order:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Give up an order. It is still answered."""
+    """Cancel a request. It still gets a reply."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The end of an order: `state` is "on" or "off", or `error` says why that is not known."""
+    """The result of a request: `state` is "on" or "off", or `error` says why that is not known."""
 
     number: int
     state: str = ""
@@ -77,7 +77,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """A line for the log. done: what it reports has worked."""
+    """A line for the daemon's log. succeeded: False makes it a warning."""
 
     done: bool
     text: str
@@ -85,7 +85,7 @@ class Note:
 
 @dataclass(frozen=True, slots=True)
 class DiskHello:
-    """The shared disk of the disk heartbeat. An order's device is the number of a node.
+    """Names the shared disk. In requests to this process, `device` is a pnn.
 
     A fourth file descriptor is that of the page with this node's lease.
     """
@@ -97,7 +97,7 @@ class DiskHello:
 
 @dataclass(frozen=True, slots=True)
 class DiskTell:
-    """The node's state. nodes: how many blocks to read. still: it has given up records and addresses."""
+    """The node's state. nodes: how many blocks to read. quiesced: it holds no records and addresses."""
 
     nodes: int
     still: bool
@@ -105,7 +105,7 @@ class DiskTell:
 
 @dataclass(frozen=True, slots=True)
 class DiskEnd:
-    """The daemon shuts down in the orderly way."""
+    """The daemon shuts down gracefully."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +117,7 @@ class DiskWorked:
 
 @dataclass(frozen=True, slots=True)
 class DiskSaw:
-    """The sight of another node has changed, to a value of `core.inputs.DiskSight`."""
+    """Another node's state, as read from the disk, has changed."""
 
     pnn: int
     sight: str

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Speaks IPMI 2.0 over LAN (RMCP+) with the management controller of a host: its power, and nothing else.
+"""A minimal client for IPMI 2.0 over LAN (RMCP+): reads and sets a host's power state through its BMC.
 
-Each talk logs in anew. That takes four requests, and a controller that was restarted knows no old sessions.
+Each exchange opens a new session. That takes four requests, and also works after a restart of the BMC.
 
 Source: IPMI specification 2.0, sections 13 (RMCP+, cipher suites 3 and 17), 22.13 to 22.19 and 28.2 to 28.3.
 """
@@ -20,10 +20,10 @@ from ctdbpy.daemon.helpers.fencer.device_protocol import Ask, DeviceError, NoAns
 
 PORT: Final = 623
 PRIVILEGES: Final = {"operator": 3, "administrator": 4}
-#: How long each answer may take in the first attempt to log in, and in the second. No step is sent twice: a
-#: controller would draw new numbers for the copy, and its first answer would no longer be valid.
+#: Response timeouts for the first and second login attempt. No step is retransmitted: the BMC would pick new
+#: random numbers, which would invalidate its first response.
 LOG_IN_WAITS_S: Final = (1.0, 3.0)
-#: How often a command is sent. It waits as long as the log-in did, so that copies do not swamp a slow device.
+#: How often a command is sent. It uses the login's timeout, so that retries do not swamp a slow BMC.
 _COPIES: Final = 3
 _KEY_BYTES: Final = 20
 
@@ -88,7 +88,7 @@ class _Session:
 
 
 class Controller:
-    """A management controller, as a `talks.Power`. key: its IPMI key (Kg), if it has one."""
+    """A baseboard management controller, as a `PowerDevice`. key: its IPMI key (Kg), if it has one."""
 
     def __init__(
         self,
@@ -108,7 +108,7 @@ class Controller:
         self._random = random
         self._wait_s = LOG_IN_WAITS_S[0]
         self._session: _Session | None = None
-        #: The datagram that ends a log-in which has failed half way.
+        #: The datagram that aborts a half-finished login.
         self._abort: bytes | None = None
 
     def open(self) -> Talk[None]:
@@ -132,11 +132,11 @@ class Controller:
         return bool(answer[0] & _HAS_POWER)
 
     def turn(self, *, on: bool) -> Talk[None]:
-        """Switch the host at once, without telling its operating system."""
+        """Power the host on or off immediately, without a shutdown of its operating system."""
         yield from self._command(_CHASSIS, _CONTROL, bytes((_POWER_UP if on else _POWER_DOWN,)))
 
     def close(self) -> bytes | None:
-        """The datagram that ends the session: a controller has few of them."""
+        """Return the datagram that closes the session, because a BMC has few session slots."""
         session, abort = self._session, self._abort
         self._session = self._abort = None
         if session is None:
@@ -195,7 +195,7 @@ class Controller:
         return True
 
     def _greet(self, kind: int, reply: int, payload: bytes) -> Talk[bytes]:
-        """Exchange messages outside of a session. `payload` lacks the tag that marks the answer."""
+        """Exchange one pair of login messages. The message tag is prepended to `payload`."""
         tag = self._random(1)
         request = _greeting(kind, tag + payload)
 
@@ -211,7 +211,7 @@ class Controller:
     # -- commands ---------------------------------------------------------------------------------------
 
     def _command(self, function: int, command: int, data: bytes) -> Talk[bytes]:
-        """Send a command and return what its answer carries."""
+        """Send a command and return the data of its response."""
         session = self._session
         assert session is not None, "log in first"
         message = _message(session, function, command, data)
@@ -224,7 +224,7 @@ class Controller:
                 return None
             return found[6:-1]
 
-        # Each copy needs a new sequence number, or the controller drops it as a repetition.
+        # Each retransmission needs a new sequence number, or the BMC drops it as a replay.
         answer = yield from exchange(lambda: self._sealed(session, message), read, (self._wait_s,) * _COPIES)
         if answer[0]:
             raise DeviceError(
@@ -300,7 +300,7 @@ def _body(data: bytes, kind: int) -> bytes | None:
 
 
 def _check(answer: bytes, size: int) -> None:
-    """Raise DeviceError if the controller refuses a step of the log-in."""
+    """Raise DeviceError if the controller refuses a step of the login."""
     if answer[1]:
         raise DeviceError(_REFUSALS.get(answer[1], f"it refuses the log-in: {answer[1]:#04x}"))
     if len(answer) < size:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Holds talks with several devices at once, as the daemon orders them."""
+"""The fencer's event loop: executes the daemon's requests on several devices concurrently."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from ctdbpy.daemon.helpers.fencer.ipc import Answer, Deed, Order, Stop, pack, ta
 from ctdbpy.daemon.helpers.fencer.shared_memory import Mailbox
 
 DATAGRAM_BYTES: Final = 2048
-#: The kernel had no memory for a datagram. It is sent again after SOON_S.
+#: The kernel had no memory for a datagram. It is sent again after SEND_RETRY_S.
 _NO_MEMORY: Final = (errno.ENOBUFS, errno.ENOMEM)
 SOON_S: Final = 0.01
 
@@ -31,7 +31,7 @@ class _Job:
     power: Power
     talk: Talk[str]
     ends_s: float
-    #: When the present wait is over.
+    #: When the current wait is over.
     due_s: float = 0.0
     #: A request for which the kernel had no memory.
     unsent: Ask | None = None
@@ -88,7 +88,7 @@ class Loop:
                 case Order():
                     self._begin(message)
                 case Stop(number) if number in self._jobs:
-                    self._end(self._jobs[number], Answer(number, error="it was given up"))
+                    self._end(self._jobs[number], Answer(number, error="it was cancelled"))
                 case _:
                     pass
 
@@ -101,11 +101,11 @@ class Loop:
     def _begin(self, order: Order) -> None:
         device = self._devices[order.device]
         if (other := self._job_of(device)) is not None:
-            # A node that has to go off cannot wait for the answer to a question.
+            # A fence must not wait for a status query.
             text = f"the device was needed to switch the node {order.deed.value}"
             self._end(other, Answer(other.order.number, error=text))
         if order.deed is Deed.STATUS:
-            # Nothing is urgent now, so the administrator may have mended a file meanwhile.
+            # A status query is not urgent, so reread the secrets: the administrator may have fixed a file.
             device.read_secrets()
         try:
             power = device.power()
@@ -130,7 +130,7 @@ class Loop:
         self._advance(job, data)
 
     def _advance(self, job: _Job, data: bytes | None, *, is_over: bool = False) -> None:
-        """Give the talk an answer, None after a wait, or the end of its time."""
+        """Resume the exchange with a datagram, with None after a wait, or with `DeviceTimeout`."""
         number = job.order.number
         try:
             ask: Ask = job.talk.throw(TimeUp()) if is_over else job.talk.send(data)

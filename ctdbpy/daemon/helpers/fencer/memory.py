@@ -14,7 +14,7 @@ import ctypes
 import gc
 from typing import Final
 
-#: Some thirty times what a fence takes.
+#: About thirty times the memory that one fence needs.
 RESERVE_BYTES: Final = 4 << 20
 _PAGE: Final = 4096
 #: Parameters of mallopt: never give memory back, take it from the heap alone, and have one heap.
@@ -22,7 +22,7 @@ _M_TRIM_THRESHOLD, _M_MMAP_MAX, _M_ARENA_MAX = -1, -4, -8
 
 
 def reserve() -> None:
-    """Make a heap with free memory, and touch all of it. `host.process.realtime.lock_memory` then keeps it there."""
+    """Grow the heap and touch all its pages. `realtime.lock_memory` then keeps them resident."""
     libc = ctypes.CDLL(None)
     for parameter, value in ((_M_ARENA_MAX, 1), (_M_MMAP_MAX, 0), (_M_TRIM_THRESHOLD, -1)):
         libc.mallopt(parameter, value)

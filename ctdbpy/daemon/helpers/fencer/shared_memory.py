@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Two processes exchange bytes through memory that both have already.
+"""Ring buffers in shared memory, for messages between two processes.
 
-To send by a socket or a pipe, the kernel needs memory, and refuses or waits if there is none. This takes only
-a page that exists, and an eventfd that wakes the other process.
+A write to a socket or pipe needs kernel memory, and fails or blocks if there is none. A ring buffer needs
+only preallocated pages, and an eventfd that wakes the other process.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import os
 import struct
 from typing import Final
 
-#: Each direction has this much room. An order takes some 100 bytes.
+#: The buffer size for each direction. A request has about 100 bytes.
 ROOM: Final = 1 << 15
 MEMORY_BYTES: Final = 2 * ROOM
 #: Counters of all bytes written and read so far. Only the writer changes the first, only the reader the
@@ -23,7 +23,7 @@ _SIZE: Final = ROOM - _COUNTERS.size
 
 
 class Mailbox:
-    """One direction. `direction` is 0 or 1, and the same for writer and reader."""
+    """The ring buffer for one direction. `direction` is 0 or 1, and the same for writer and reader."""
 
     def __init__(self, memory: mmap.mmap, direction: int, wake_fd: int) -> None:
         self._memory = memory
@@ -32,7 +32,7 @@ class Mailbox:
         self.wake_fd = wake_fd
 
     def write(self, data: bytes) -> bool:
-        """Add bytes, and wake the reader. False if they do not fit: the reader does not read."""
+        """Append bytes, and wake the reader. Returns False if the buffer is full."""
         written, read = _COUNTERS.unpack_from(self._memory, self._start)
         if written - read + len(data) > _SIZE:
             return False
@@ -64,7 +64,7 @@ def make_memory() -> tuple[int, mmap.mmap]:
     fd = os.memfd_create("ctdbpy-mailbox", os.MFD_CLOEXEC)
     os.ftruncate(fd, MEMORY_BYTES)
     memory = mmap.mmap(fd, MEMORY_BYTES)
-    # Touch all of it, so that it exists from now on.
+    # Touch all pages, so that the kernel allocates them now.
     memory[:] = bytes(MEMORY_BYTES)
     return fd, memory
 

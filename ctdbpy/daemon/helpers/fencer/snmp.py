@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Speaks SNMP version 1 with a network power switch: reads and sets one number.
+"""A minimal SNMPv1 client for a PDU: gets and sets one integer.
 
 Source: RFC 1157 (messages), X.690 (encoding).
 """
@@ -22,7 +22,7 @@ _ERRORS: Final = {
     2: "it has no such outlet, or is another model",
     3: "it refuses this value",
     4: "this community may only read",
-    5: "it has met an error of its own",
+    5: "it reports an internal error",
 }
 
 
@@ -32,7 +32,7 @@ class Malformed(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Outlet:
-    """One outlet of a switch, as a `talks.Power`."""
+    """One outlet of a PDU, as a `PowerDevice`."""
 
     community: bytes
     status: str
@@ -85,7 +85,7 @@ def message(community: bytes, kind: int, number: int, name: str, value: int | No
 
 
 def parse(data: bytes) -> tuple[int, int, int | None]:
-    """Unpack a response: its number, its error, and the value if that is a number. Raises Malformed."""
+    """Return request id, error status, and the value if it is an integer. Raises MalformedSnmp."""
     body, rest = _take(data, _SEQUENCE)
     if rest:
         raise Malformed

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Starts the guard. The daemon runs `python -m ctdbpy.daemon.helpers.guard FD`; FD is one end of a pair of stream sockets.
+"""The guard's entry point. Its argument is the descriptor of a stream socket to the daemon.
 
-The daemon first sends an `orders.Hello` with file descriptors: the memory that both share, the bound UDP
+The daemon first sends a hello (`guard_ipc`) with file descriptors: the memory that both share, the bound UDP
 socket, an eventfd, and the watchdog device if there is one. The eventfd wakes the address helper when the
 lease on public addresses becomes shorter. Everything that needs Python, the disk or more memory happens here,
-before the loop begins. When the daemon ends, the guard tells the other nodes and ends, too.
+before the loop begins. When the daemon exits, the guard tells the other nodes and exits.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def main(descriptor: int) -> int:
     control = socket.socket(fileno=descriptor)
     data, descriptors, _flags, _address = socket.recv_fds(control, guard_ipc.HELLO.size, 4)
     if len(data) < guard_ipc.HELLO.size or len(descriptors) not in (3, 4):
-        # The daemon ended before it sent anything.
+        # The daemon exited before it sent anything.
         return 0
     hello = guard_ipc.unpack_hello(data)
     page = mmap.mmap(descriptors[0], mmap.PAGESIZE)
@@ -61,7 +61,7 @@ def main(descriptor: int) -> int:
     guard_ipc.send_words(control, True, "running")
     loop.run()
     if watchdog_fd >= 0:
-        # The daemon has ended, and with it everything that others have to fear.
+        # The daemon has exited, so this host is no danger to the other nodes and needs no reset.
         disarm(watchdog_fd)
     return 0
 

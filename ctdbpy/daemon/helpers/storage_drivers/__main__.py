@@ -36,7 +36,7 @@ def main() -> None:
         except HostError as failure:
             error = str(failure)
         except Exception as failure:
-            # Such as an answer of the file system in a format that is new. The daemon must not wait for it.
+            # For example, the file system replied in a new format. The daemon still needs a reply.
             error = f"{type(failure).__name__}: {failure}"
         with sending:
             daemon.sendall(json.dumps([number, error, result]).encode() + b"\n")

@@ -29,7 +29,7 @@ from ctdbpy.errors import HostError
 _PARALLEL_MAX: Final = 256
 #: In these states an MDS has loaded its sessions.
 _HAS_SESSIONS: Final = ("up:reconnect", "up:rejoin", "up:clientreplay", "up:active", "up:stopping")
-#: An MDS ends blocklisted sessions by itself. Asking it to takes another round, so it first gets this time.
+#: An MDS closes blocklisted sessions by itself. An explicit eviction costs another round, so wait first.
 _NOTICE_S: Final = 0.3
 #: A session keeps its locks until the MDS has journalled its end, which may wait for a lost OSD.
 _JOURNAL_S: Final = 5.0
@@ -37,7 +37,7 @@ _POLL_S: Final = 0.05
 #: Finds the host in "v1:10.0.0.1:0/123" and in "[fd00::1]:0/123".
 _HOST: Final = re.compile(r"(?:(\d+(?:\.\d+){3})|\[([0-9a-f:.]+)\]):\d+/")
 _TIMEOUTS: Final = {"client_mount_timeout": "15", "rados_mon_op_timeout": "15"}
-#: What ceph-fuse and the kernel answer after an eviction.
+#: What ceph-fuse and the kernel return after an eviction.
 _EVICTED: Final = (errno.ESHUTDOWN, errno.ENOTCONN, errno.EACCES, errno.EIO)
 
 
@@ -71,7 +71,7 @@ class CephFs:
         return own
 
     def disconnect(self, private: str, addresses: Sequence[str]) -> None:
-        """Only Ceph's monitors can give up on a server."""
+        """Does nothing: only Ceph's monitors can mark a server as down."""
 
     def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
         hosts = addresses or [private]

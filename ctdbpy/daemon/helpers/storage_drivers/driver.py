@@ -14,7 +14,7 @@ class Driver(Protocol):
         """Get ready for `release`. Returns the IP addresses by which the file system knows this host."""
 
     def disconnect(self, private: str, addresses: Sequence[str]) -> None:
-        """Let requests that wait for servers on a lost node go on. That node keeps its locks."""
+        """Unblock requests that wait for servers on a lost node. That node keeps its locks."""
 
     def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
         """Release the locks and cached files of a lost node. Returns what was done. It is idempotent.

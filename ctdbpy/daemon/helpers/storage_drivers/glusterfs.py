@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The storage driver for GlusterFS: each node ends GlusterFS's connections to and from a lost node.
+"""The storage driver for GlusterFS: each node kills GlusterFS's connections to and from a lost node.
 
-Clients then go on without that node's bricks, and bricks drop the locks of that node's clients. GlusterFS
-does the same after `network.ping-timeout`. A node that lives connects again, so this is no fencing.
+Clients then continue without that node's bricks, and bricks drop the locks of that node's clients. GlusterFS
+does the same after `network.ping-timeout`. A live node reconnects, so this is not fencing.
 
 Source: "Arbiter volumes and quorum options in gluster" in GlusterFS's manual.
 """
@@ -32,7 +32,7 @@ _STARTED: Final = "1"
 
 
 class GlusterFs:
-    """Ends connections only if each volume has a quorum that survives the loss of a brick."""
+    """Kills connections only if each volume has a quorum that survives the loss of a brick."""
 
     def __init__(self) -> None:
         self._danger = "the volumes are not known yet"
@@ -74,7 +74,7 @@ class GlusterFs:
 
 
 def danger_in(volume_info: str) -> str:
-    """Why ending connections could harm a volume in this output of `gluster --xml volume info`, or ""."""
+    """Why killing connections could harm a volume in this output of `gluster --xml volume info`, or ""."""
     root = ElementTree.fromstring(volume_info)
     if root.findtext("opRet") != "0":
         return f"cannot list the volumes: {root.findtext('opErrstr')}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Tries each mount of a file system. One that hangs delays neither the others nor its own successor."""
+"""Probes each mount of a file system. A hung mount delays neither other probes nor the probe of a remount."""
 
 from __future__ import annotations
 

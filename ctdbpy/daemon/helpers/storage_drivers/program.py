@@ -29,7 +29,7 @@ class Program:
         return f"'{self._argv[0]}' has succeeded"
 
     def probe(self) -> dict[str, str | None]:
-        """Only the checks of the event scripts can tell."""
+        """Does nothing: only the event scripts check such a file system."""
         return {}
 
 
