@@ -3,11 +3,11 @@
 
     CtdbpyError
     ├── ProtocolError      bytes that are not a valid packet, structure or reply
-    ├── ConfigError        a file or setting an administrator has to mend
+    ├── ConfigError        a file or setting an administrator has to fix
     ├── StoreError         a TDB file that cannot be opened, read or written
     ├── HostError          the machine refused: socket, process, address, privilege
     ├── ClientError        the daemon refused a request, or cannot be reached
-    ├── ServiceError       a service is not well, or an event script cannot do what an event asks
+    ├── ServiceError       a service is unhealthy, or an event script cannot do what an event asks
     │   └── CheckError     the script's own options, files or tools are at fault, not the service
     └── LabError           the cluster of namespaces could not be built or driven
 
@@ -18,8 +18,8 @@ from __future__ import annotations
 
 from typing import Final
 
-#: An error text has one of these if a node's own disk takes no more data. Between nodes an error is only a
-#: text, so this is how the leader knows that another try would fail as well.
+#: An error text has one of these if a node's own disk is full or read-only. Between nodes an error is only a
+#: text, so this is how the leader knows that a retry would fail as well.
 NO_SPACE: Final = "no space left on"
 READ_ONLY: Final = "is mounted read-only"
 
@@ -49,7 +49,7 @@ class ClientError(CtdbpyError):
 
 
 class ServiceError(CtdbpyError):
-    """A service is not well, or cannot be started, stopped or moved; the message is the event's one line."""
+    """A service is unhealthy, or cannot be started, stopped or moved; the message is the event's output."""
 
 
 class CheckError(ServiceError):

@@ -17,7 +17,7 @@ from ctdbpy.wire.codecs import Structure
 class ChangeReport(Structure):
     """The inodes that one node has changed between the last report and `as_of_us` on its monotonic clock.
 
-    session: Chosen by chance when the watcher connects. number: Counts the reports of a session.
+    session: Chosen at random when the watcher connects. number: Counts the reports of a session.
     root: The inode of `path`, 0 if unknown. problem: Why inodes may be missing, "" if none is.
     """
 

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The cluster's shared keys: the text that keeps them, and what is derived from them.
+"""The cluster's shared keys: the key file's format, and key derivation.
 
-All nodes have the same keys. A node uses the first one and accepts all of them, so that a key can be replaced
-while the cluster works. No key is used as it is: each use has a secret of its own, derived from the key.
+All nodes have the same keys. A node uses the first one and accepts all of them, so that a key can be rotated
+online. No key is used directly: each purpose has its own secret, derived from the key.
 
 A new key has a higher id than all before it, and keys that are made at the same time have different ids.
-So the ids alone tell which of two files is the newer one, and a node that was away takes the right one
+So the ids alone tell which of two files is the newer one, and a node that was away adopts the right one
 (`order`).
 """
 
@@ -24,7 +24,7 @@ SECRET_BYTES: Final = 32
 #: The one in use, the one before it, and the one that comes next.
 KEYS_MAX: Final = 3
 
-#: A new id is up to this much higher than it has to be. How much follows from the secret.
+#: A new id is up to this much higher than it has to be. The amount is derived from the secret.
 _SPREAD: Final = 1 << 18
 
 LINK: Final = "ctdbpy node link 1"
@@ -53,8 +53,8 @@ class ClusterKey:
 def new_key(known: Collection[ClusterKey], now_s: float, secret: bytes) -> ClusterKey:
     """Return the key that follows these ones. Its id is about the time in seconds since 1970.
 
-    Administrators run the same command on all nodes at once, and cron does. The ids must differ then, or
-    the nodes would take different keys for the same one.
+    An administrator or cron may run the same command on all nodes at once. The ids must differ then, or
+    the nodes would mistake different keys for the same one.
 
     secret: 32 random bytes. Raises ConfigError if the ids are used up, which only ids made by hand can be.
     """
@@ -68,7 +68,7 @@ def new_key(known: Collection[ClusterKey], now_s: float, secret: bytes) -> Clust
 
 
 def order(ids: Sequence[str]) -> tuple[str, str, int]:
-    """Of two lists of ids that one cluster has had, the newer one has the higher order.
+    """Sort key for the lists of key ids that one cluster has had: newer lists sort higher.
 
     During a rotation the lists are `old`, `old new`, `new old` and `new`.
     """
@@ -86,7 +86,7 @@ def next_ids(ids: Sequence[str]) -> tuple[str, ...]:
 
 
 def parse_keys(text: str, source: str) -> tuple[ClusterKey, ...]:
-    """Read lines `ID SECRET`; empty lines and those that begin with # do not count.
+    """Read lines `ID SECRET`; empty lines and those that begin with # are skipped.
 
     source: The file's name for errors. Raises ConfigError, whose text never has a part of a secret.
     """

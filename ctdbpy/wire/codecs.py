@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class Structure(ABC):
-    """A value with a layout of its own. When decoding, bytes behind the layout are padding and ignored."""
+    """A value with a layout of its own. When decoding, bytes after the layout are padding and ignored."""
 
     __slots__ = ()
 

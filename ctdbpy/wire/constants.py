@@ -54,7 +54,7 @@ class Operation(IntEnum):
 
 
 class _Flags(IntFlag):
-    """Flags that remember what `&` and `|` gave. The core asks dozens a step, and `IntFlag` is slow at it."""
+    """Flags that cache the results of `&` and `|` for speed: the core tests dozens in each step."""
 
     if not TYPE_CHECKING:
         __and__ = __rand__ = lru_cache(maxsize=1024, typed=True)(IntFlag.__and__)

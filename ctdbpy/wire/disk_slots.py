@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The disk heartbeat: what each node writes into its own block of a shared disk.
 
-Node N has block N. Only that node writes it, so that no two writes can meet.
+Node N has block N. Only that node writes it, so that writes never conflict.
 
 Source: docs/protocol.md, "Disk heartbeat".
 """
@@ -34,10 +34,10 @@ _CHECKSUM_AT: Final = 8
 
 
 class SlotFlag(IntFlag):
-    """What a node has given up.
+    """Why a node can no longer write.
 
-    STILL  all its databases are frozen, and it has no public address
-    GONE   its daemon has ended
+    STILL  quiesced: all its databases are frozen, and it has no public address
+    GONE   its daemon has exited
     """
 
     STILL = 1
@@ -49,7 +49,7 @@ _SERVES: Final = SlotFlag(0)
 
 @dataclass(frozen=True, slots=True)
 class GiveUp:
-    """A request to node `target`: give up records and addresses. `number` is new for each request."""
+    """A request to node `target` to self-fence. `number` is new for each request."""
 
     target: int
     number: int
@@ -68,7 +68,7 @@ class GivenUp:
 class Slot:
     """One node's block.
 
-    boot: A random number of the process that writes it. sequence: One more with each write.
+    boot: A random number of the process that writes it. sequence: Incremented by each write.
     """
 
     pnn: int
@@ -93,7 +93,7 @@ class Slot:
     def unpack(cls, block: bytes) -> Self | None:
         """Read a block. None if no node has written it yet.
 
-        Raises ProtocolError if it is damaged, such as by a write that was cut off, or is something else.
+        Raises ProtocolError if it is damaged, such as by a torn write, or is something else.
         """
         if len(block) != BLOCK_BYTES or not is_ours(block):
             raise ProtocolError("the block belongs to something else")

@@ -24,7 +24,7 @@ HEADER_SIZE: Final = 12
 #: Our own limit. A status contains the output of all scripts, which is normally far from megabytes.
 MAX_PACKET_SIZE: Final = 16 * 1024 * 1024
 
-#: Flag of a run: if a script fails, run the next one all the same.
+#: Flag of a run: if a script fails, run the next one anyway.
 RUN_ALL: Final = 1
 #: Flag of our own: a monitor event waits for the event that runs now, instead of being refused.
 RUN_LATER: Final = 1 << 16

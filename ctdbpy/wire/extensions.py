@@ -44,8 +44,8 @@ class DbGenerations(Structure):
 
 #: Longest text of a reason, in bytes of UTF-8. The rest is cut off.
 REASON_TEXT_MAX: Final = 512
-#: Most reasons that a node reports about itself: one for each flag, one for being
-#: suspended, 6 other troubles.
+#: Maximum number of reasons that a node reports about itself: one for each flag, one for being
+#: suspended, 6 other warnings.
 ACCOUNT_MAX: Final = 16
 _KIND_MAX: Final = 16
 
@@ -57,7 +57,7 @@ class Reason(Structure):
     wall_us: time by the clock of node `source`, microseconds since 1970.
     source: the node that reports this.
     flags: if the reason still holds, the flag that it explains, or 0; for an event, the node's flags then.
-    kind: a word that sorts events, such as `flags`, `ban`, `recovery`.
+    kind: the category, such as `flags`, `ban`, `recovery`.
     """
 
     wall_us: int
@@ -118,7 +118,7 @@ class Reasons(Structure):
 
 @dataclass(frozen=True, slots=True)
 class ReasonReport(Structure):
-    """Why nodes are in their present state (`standing`), and what led to it (`events`, the newest last)."""
+    """Why nodes are in their current state (`standing`), and what led to it (`events`, the newest last)."""
 
     standing: Reasons = Reasons()
     events: Reasons = Reasons()
@@ -164,7 +164,7 @@ class NodeEvent(Structure):
         return cls(reader.u64("number"), Reason.read(reader))
 
 
-#: Most events in one answer. The asking program then asks for those after them.
+#: Maximum number of events in one answer. The client then asks for those after them.
 EVENTS_TOLD_MAX: Final = 200
 
 
@@ -241,13 +241,13 @@ class CheckResult(IntEnum):
     """The check has timed out without making the node unhealthy, or none could run."""
 
 
-#: Most connections that are listed. Further ones are only counted.
+#: Maximum number of connections that are listed. Further ones are only counted.
 CONNECTIONS_NAMED_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
 class ServedConnections(Structure):
-    """How many client connections to public addresses a node's programs serve, and the first of them."""
+    """How many client connections to public addresses a node's processes serve, and the first of them."""
 
     count: int = 0
     first: tuple[Connection, ...] = ()
@@ -270,7 +270,7 @@ CONFIGURATION_TEXT_MAX: Final = 1 << 22
 GIVEN_FILE: Final = "cluster.yaml"
 
 
-#: Beginning of a node's objection to changes that only an administrator of its host may make.
+#: Prefix of the error for changes that only an administrator of its host may make.
 NEEDS_ADMINISTRATOR: Final = "only an administrator of this host may change"
 
 
@@ -344,10 +344,10 @@ TRIAL_S_MAX: Final = 3600
 
 
 class TrialStep(IntEnum):
-    """Steps of the trial of a new configuration."""
+    """Steps of a trial: a configuration change that is rolled back unless confirmed (commit-confirm)."""
 
     BEGIN = 0
-    """Note the present configuration, and return to it after `limit_s`."""
+    """Record the current configuration, and return to it after `limit_s`."""
     EXTEND = 1
     """Return to it `limit_s` from now instead."""
     CONFIRM = 2

@@ -16,12 +16,12 @@ from ctdbpy.wire.codecs import Numbers, Structure
 
 #: `Silence.watchdog_ms` of a node that the answering one has not been linked with since it started.
 UNKNOWN_WATCHDOG: Final = 0xFFFFFFFF
-#: The beginning of the leader's trouble while it waits for fencing. `admin.health.verdict` looks for it.
+#: The prefix of the leader's warning while it waits for fencing. `admin.health.verdict` looks for it.
 WAITS_FOR_FENCING: Final = "the cluster waits until node {pnn} is fenced"
 
 
 class LeftOut(IntEnum):
-    """The status of the answer to LEAVE_OUT: what the answering node hears of a node that the leader lost."""
+    """The reply status of LEAVE_OUT: what the answering node knows about a node that the leader lost."""
 
     UNHEARD = 0
     HEARD = 1
@@ -31,9 +31,9 @@ class LeftOut(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Silence(Numbers):
-    """For how long a node has not confirmed to another one that it hears it, and that one's watchdog.
+    """For how long a node has not confirmed a peer's heartbeats, and that peer's watchdog timeout.
 
-    since_ms: 0 if it does so now. watchdog_ms: the watchdog's time, 0 if the other node has none.
+    since_ms: 0 if it does so now. watchdog_ms: 0 if the other node has none.
     """
 
     SIZE: ClassVar[int] = 16

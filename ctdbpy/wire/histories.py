@@ -19,7 +19,7 @@ from ctdbpy.wire.codecs import Numbers, Structure
 REPLACED: Final = 1
 #: Its content is known to stem from its commits, not from a file that was changed while no daemon ran.
 VERIFIED: Final = 2
-#: No commit beyond its content was acknowledged: a running node has ended it, which every commit waited for.
+#: No commit beyond its content was acknowledged: it was ended by a running node that saw every commit.
 SEALED: Final = 4
 #: Only on the last epoch: the daemon has shut down with this content.
 FINAL: Final = 8

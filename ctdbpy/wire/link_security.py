@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Whether links between nodes are secure: the setting, and what nodes tell each other about it.
+"""Whether links between nodes are secure (TLS) or plain (unencrypted): the setting, and each link's state.
 
 Source: docs/protocol.md, "Secure links".
 """
@@ -25,12 +25,12 @@ _NUMBER_MAX: Final = 1 << 12
 
 
 class LinkSecurity(Enum):
-    """What a node asks of its links. Between nodes with the cluster key, every value makes them secure."""
+    """A node's TLS policy. Between nodes with the cluster key, every value makes them secure."""
 
     ALLOW = "allow"
-    """A link begins plainly, and becomes secure as soon as both nodes know that they can."""
+    """A link starts unencrypted, and upgrades to TLS once both nodes are known to support it."""
     PREFER = "prefer"
-    """A link is plain only if the other node does not answer securely."""
+    """A link is plain only if the other node does not accept TLS."""
     REQUIRE = "require"
     """There is no plain link."""
 
@@ -47,7 +47,7 @@ def parse_key_ids(data: bytes) -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True)
 class LinkStates:
-    """How a node speaks with the others.
+    """Which of a node's links use TLS.
 
     has_key: it has a cluster key. secure, plain: nodes whose link is up. refused: (pnn, why) of nodes that it
         makes no link with, because that would not be secure.
@@ -72,7 +72,7 @@ class LinkStates:
 
     @classmethod
     def parse(cls, setting: str, text: str) -> Self | None:
-        """What a node says of itself. None if it says nothing: it runs an older release."""
+        """Parse the fields of a profile. None if they are missing: the node runs an older release."""
         word, _blank, without = setting.partition(" ")
         try:
             security = LinkSecurity(word)

@@ -14,8 +14,9 @@ from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.packets import ReqMessage
 from ctdbpy.wire.srvids import SRVID_PADDING
 
-#: The first bytes of a connection that is no link. ctdbd reads them as the start of a packet that is longer
-#: than any probe. It must never get the end: 4.17 aborts on a whole packet with a wrong magic.
+#: The first bytes of a connection that is a probe or a report, not a node link. ctdbd reads them as the start
+#: of a packet that is longer than any probe. It must never get the end: 4.17 aborts on a whole packet with a
+#: wrong magic.
 MARK: Final = struct.pack("<I4s", 1 << 18, b"CTMT")
 #: The answer to a report.
 NOTED: Final = b"\x01"
@@ -57,7 +58,7 @@ class MtuFault:
 
 
 def loss_text(size: int, way: str) -> str:
-    """The fault in words. way: such as "from node 0 to node 2"."""
+    """Describe the fault. way: the direction, such as "from node 0 to node 2"."""
     return f"{WRONG_MTU}: packets of {size} bytes {way} are lost, but small ones arrive"
 
 

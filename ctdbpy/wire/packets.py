@@ -330,7 +330,7 @@ _REQ_TUNNEL: Final = struct.Struct("=QII")
 
 
 def decode(data: Buffer) -> Packet:
-    """Decode the packet in `data`, which is cut to its length already. Bytes behind its fields are padding.
+    """Decode the packet in `data`, which is cut to its length already. Bytes after its fields are padding.
 
     Raises:
         ProtocolError: it is not a whole packet of this protocol and version, the operation is unknown, or

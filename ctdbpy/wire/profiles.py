@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Profiles: what nodes tell each other about themselves, as names with a text each.
+"""Profiles: what nodes tell each other about themselves, as key-value pairs.
 
 A new field needs no new layout. Set it in `own_profile` (core.membership.profiles), give `Profile` a property
 that reads it, and add it to the table in docs/protocol.md. The meaning of a name never changes, and no name
@@ -23,7 +23,7 @@ from ctdbpy.wire.extensions import reason_text
 NAME_MAX: Final = 32
 TEXT_MAX: Final = 512
 FIELDS_MAX: Final = 64
-#: Most profiles in one list, more than a cluster has nodes. A longer list is refused.
+#: Maximum number of profiles in one list, more than a cluster has nodes. A longer list is refused.
 PROFILES_MAX: Final = 1024
 #: Feature: the node pushes records as Samba 4.25 expects, and deletes the records of closed handles.
 PERSISTENT_HANDLES: Final = "persistent-handles"
@@ -48,7 +48,7 @@ def free(leader: int, hold: str, *, again: bool = False) -> str:
     """This node could take the lock, although `leader` leads and should hold it.
 
     hold: the leader's own text about the lock before this check. If that has changed since, the leader has
-        taken the lock anew, and may have released it just during the check.
+        reacquired the lock, and may have released it just during the check.
     again: this node could also take the lock when another node led.
     """
     return f"{_FREE}{leader} {hold.removeprefix(_HOLDS)}{' again' if again else ''}"
@@ -132,12 +132,12 @@ class Profile(Structure):
 
     @property
     def disk(self) -> str:
-        """Its way to the disk of the disk heartbeat: `works`, `slow`, `lost`, or "" without one."""
+        """The state of its path to the heartbeat disk: `works`, `slow`, `lost`, or "" without one."""
         return self.get("disk")
 
     @property
     def recovery(self) -> str:
-        """How recoveries have failed that it leads or has led."""
+        """Why the recoveries that it led have failed."""
         return self.get("recovery")
 
     @property
@@ -169,7 +169,7 @@ class Profile(Structure):
 
 @lru_cache(maxsize=64)
 def _cleaned(fields: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...]:
-    """The leader repeats all profiles in each recovery."""
+    """Cached, because the leader resends all profiles in each recovery."""
     return tuple((reason_text(name), reason_text(text)) for name, text in fields)
 
 

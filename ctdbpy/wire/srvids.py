@@ -10,7 +10,7 @@ SRVID_ALL: Final = 0xFFFFFFFFFFFFFFFF
 
 SRVID_RECOVERY: Final = 0xF001 << 48
 #: Our own, to a node that sends records to the recovery srvid with the same lower bits:
-#: stop for now, or go on.
+#: pause or resume.
 SRVID_PULL_PACE: Final = 0xF0C1 << 48
 SRVID_BANNING: Final = 0xF002 << 48
 SRVID_ELECTION: Final = 0xF100 << 48
@@ -32,7 +32,7 @@ SRVID_PROFILES: Final = 0xF4C3 << 48
 SRVID_HEARTBEAT: Final = 0xF4C4 << 48
 #: Our own, from the leader: all nodes of a recovery, if its vnnmap omits some.
 SRVID_MEMBERS: Final = 0xF4C5 << 48
-#: Our own, from the leader: the generation before that of the recovery under way.
+#: Our own, from the leader: the generation before that of the recovery in progress.
 SRVID_PREVIOUS_GENERATION: Final = 0xF4C6 << 48
 #: Our own, between daemons: the ids of the sender's cluster keys.
 SRVID_LINK_KEYS: Final = 0xF4C8 << 48
@@ -41,7 +41,7 @@ SRVID_PADDING: Final = 0xF4CA << 48
 SRVID_PROBE_PATH: Final = 0xF4CB << 48
 #: Our own, from the leader: have the storage driver release this lost node.
 SRVID_RELEASE_NODE: Final = 0xF4CC << 48
-#: Our own, between the APIs of nodes: which events of the cluster do you have after this position, and those.
+#: Our own, between the APIs of nodes: a request for the cluster's events after a position, and its reply.
 SRVID_EVENTS_ASKED: Final = 0xF4D0 << 48
 SRVID_EVENTS_TOLD: Final = 0xF4D1 << 48
 #: Our own, from `ctdbpy-watch` to the APIs of all nodes: which files a node has changed.
@@ -49,7 +49,7 @@ SRVID_CHANGES: Final = 0xF4D2 << 48
 SRVID_RECD_UPDATE_IP: Final = 0xF500 << 48
 SRVID_VACUUM_FETCH: Final = 0xF700 << 48
 SRVID_DETACH_DATABASE: Final = 0xF701 << 48
-#: Our own, between daemons: stop a traverse for now, or let it go on. Upstream's daemons ignore it.
+#: Our own, between daemons: pause or resume a traverse. Upstream's daemons ignore it.
 SRVID_TRAVERSE_PACE: Final = 0xF7C0 << 48
 #: Our own, to the leader: a node asks for a recovery and gives the reason.
 SRVID_RECOVERY_WANTED: Final = 0xF7C1 << 48
@@ -107,7 +107,7 @@ def srvid_of_server(pnn: int, counter: int) -> int:
 
 
 def srvid_of_pace(srvid: int) -> int:
-    """The srvid at which the sender of records to `srvid` is told to stop for now, or to go on."""
+    """The srvid at which the sender of records to `srvid` is told to pause or resume."""
     return SRVID_PULL_PACE | srvid & (1 << 48) - 1
 
 

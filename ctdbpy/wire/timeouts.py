@@ -12,7 +12,7 @@ from typing import Final
 
 from ctdbpy.wire.tunables import Tunables
 
-#: No cluster file system takes the locks of a node away that has not answered for less than this. It is a
+#: No cluster file system revokes the locks of a node that has been unresponsive for less than this. It is a
 #: fact about file systems, so PauseTolerance does not extend it.
 LOCK_KEPT_S: Final = 10.0
 #: After a network gap, the kernel may take this long to ask for a neighbour's hardware address again.
@@ -20,12 +20,12 @@ _ARP_RETRY_S: Final = 1
 
 
 def pause_allowance_s(tolerance_s: int) -> int:
-    """What a timeout gets if it waits for a datagram, or for a process of this host."""
+    """The allowance for a timeout that waits for a datagram, or for a process of this host."""
     return tolerance_s + _ARP_RETRY_S if tolerance_s else 0
 
 
 def link_allowance_s(tolerance_s: int) -> int:
-    """What a timeout gets if it waits for a packet on a node link.
+    """The allowance for a timeout that waits for a packet on a node link.
 
     TCP doubles its wait after each retransmission. So it may stay silent after a gap for as long again.
     """
@@ -60,7 +60,7 @@ def watchdog_timeout_s(given_s: int, tolerance_s: int) -> int:
 
 
 def short_watchdog_text(timeout_s: int, given: Tunables) -> str:
-    """A warning if a watchdog with this timeout acts within the tolerance; "" if not, or if there is none.
+    """A warning if a watchdog with this timeout fires within the tolerance; "" if not, or if there is none.
 
     A watchdog keeps its timeout until the daemon restarts, because the other nodes count on it.
     """

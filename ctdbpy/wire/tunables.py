@@ -15,7 +15,7 @@ from typing import ClassVar, Final, Self
 from ctdbpy.wire.buffers import Reader, Writer, pack_numbers
 from ctdbpy.wire.codecs import Structure
 
-#: Healthy hosts and networks have shorter delays than this every day.
+#: The shortest heartbeat timeout. Shorter delays are normal on healthy hosts and networks.
 SILENCE_MS_MIN: Final = 200
 
 
@@ -134,7 +134,7 @@ class Tunables(Structure):
     spin_us: int = 5
 
     def get(self, name: str) -> int:
-        """The value of a tunable by its name in any case.
+        """The value of a tunable by its case-insensitive name.
 
         Raises:
             KeyError: there is none of that name.
@@ -143,7 +143,7 @@ class Tunables(Structure):
         return value
 
     def replaced(self, name: str, value: int) -> Self:
-        """These tunables with one changed, by its name in any case.
+        """These tunables with one changed, by its case-insensitive name.
 
         Raises:
             KeyError: there is none of that name.
@@ -177,7 +177,7 @@ class Tunables(Structure):
 
 
 def find_tunable(name: str) -> TunableSpec | None:
-    """The description of a tunable, by its name in any case; None if there is none."""
+    """The description of a tunable, by its case-insensitive name; None if there is none."""
     return _BY_NAME.get(name.lower())
 
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The handler of every control, in one table: `TABLE`.
 
-A handler gets all parts of the core (`Components`), the request, and the request's decoded value. It returns
+A handler gets the core's `Components`, the request, and the request's decoded value. It returns
 the reply, or a procedure that returns it later.
 """
 
@@ -50,8 +50,8 @@ RAW: Final = frozenset(
     {Control.TRANS3_COMMIT, Control.COMMIT_HERE, Control.UPDATE_RECORD, Control.TRAVERSE_DATA}
 )
 
-#: Frequent controls that change nothing to which other parts of the core react. After these controls the node
-#: does not call `settle` of each part.
+#: Frequent controls that change nothing that other components depend on. The node skips `reconcile` after
+#: them.
 QUIET: Final = frozenset(
     {
         Control.CHECK_PID_SRVID,

@@ -20,7 +20,7 @@ from ctdbpy.wire.names import why_not_interface
 from ctdbpy.wire.srvids import SRVID_START_IPREALLOCATE
 from ctdbpy.wire.structures import AddrInfo, Connection, Iface, PublicIp, SockAddr, TickleList
 
-#: The status of upstream's daemons for tickles of an unknown public address, and for a failed reload.
+#: The status that ctdbd returns for tickles of an unknown public address, and for a failed reload.
 _NOT_OURS = 1
 
 
@@ -107,7 +107,7 @@ def _takeover(
         return refuse(f"this is node {state.pnn}, not {wanted.pnn}")
     entry = _find(components, wanted.address)
     if entry is None:
-        # This node does not know the address, so no takeover run counts on it here.
+        # This node does not know the address, so no takeover run expects it here.
         return OK
     by_daemon = request.client is None and not request.control.client_id
     if by_daemon and request.pnn not in (state.leader, state.pnn):
@@ -119,7 +119,7 @@ def _takeover(
 
 
 async def _take_as_asked(components: Components, entry: Entry, who: str) -> str:
-    """Take an address because a tool asked for it, and note the reason: the leader has none for this move."""
+    """Take an address because a tool asked for it, and record the reason, which the leader does not know."""
     problem = await components.addresses.take(entry)
     if not problem:
         state = components.state
@@ -157,7 +157,7 @@ def _start_reallocate(
 
 
 async def _get_ready(components: Components) -> str:
-    """Run the event's scripts, then tell local programs.
+    """Run the event's scripts, then notify local clients.
 
     Only a running node runs the scripts. A node that starts has nothing to prepare, and one that shuts down
     must not delay the others.
@@ -166,9 +166,9 @@ async def _get_ready(components: Components) -> str:
     if state.runstate is RunState.RUNNING:
         result = await components.events.run("startipreallocate")
         if not result.is_good:
-            state.log(LogLevel.ERROR, f"{result.text}; the addresses move all the same")
+            state.log(LogLevel.ERROR, f"{result.text}; the addresses move anyway")
             problem = result.text
-    # Programs are told even if a script has failed, because the addresses move all the same.
+    # Clients are notified even if a script has failed, because the addresses move anyway.
     state.send_message(state.pnn, SRVID_START_IPREALLOCATE, b"")
     return problem
 
@@ -176,8 +176,8 @@ async def _get_ready(components: Components) -> str:
 async def _reallocated(components: Components, _request: Request, _value: None) -> Reply:
     """The takeover run has moved all addresses: wait for the `takeip` events, then run `ipreallocated`.
 
-    If one of these events has failed, the reply is an error and the run counts as failed. Local programs are
-    told in any case: Samba's witness service then sends SMB clients to the new places of the addresses.
+    If one of these events has failed, the reply is an error and the run counts as failed. Local clients are
+    notified in any case: Samba's witness service then redirects SMB clients.
     """
     problem = await components.addresses.scripts_problem()
     result = await components.events.run("ipreallocated")

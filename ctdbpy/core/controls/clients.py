@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Controls about local programs: whether they exist, their srvids, notifications and tunnels."""
+"""Controls about local clients: whether they exist, their srvids, notifications and tunnels."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from ctdbpy.wire.structures import EchoData, NotifyData, PidSrvid
 
 
 def _process_exists(components: Components, _request: Request, pid: int) -> Reply:
-    """Check for a program by pid. Only programs that are connected to this daemon count as existing.
+    """Check that a process exists. Only processes that are connected to this daemon count as existing.
 
-    On a banned or stopped node the program's connection is closed, as with upstream.
+    On a banned or stopped node its connection is closed, as with upstream.
     """
     state = components.state
     found = [client for client in state.clients.values() if client.pid == pid]
@@ -89,7 +89,7 @@ def _ping(components: Components, request: Request, _value: None) -> Reply | Cor
 async def _ping_later(components: Components) -> Reply:
     """Answer when pushed records are stored.
 
-    The leader pings now and then while it pushes records. So it does not send faster than this node stores.
+    The leader pings periodically while it pushes records. So it does not send faster than this node stores.
     """
     await components.freezes.catch_up()
     return Reply(len(components.state.clients))

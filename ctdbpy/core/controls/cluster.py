@@ -23,7 +23,7 @@ from ctdbpy.wire.structures import Uptime, VnnMap
 #: How long a recovery waits for the scripts of its events, because all clients wait, too. On an idle machine
 #: this is enough for scripts that have nothing to do.
 RECOVERY_WAIT_S = 0.1
-#: How long a returning node waits until it can read its clients' transaction locks. All clients wait, too.
+#: How long a rejoining node waits until it can read its clients' transaction locks. All clients wait, too.
 FREEZE_WAIT_S = 1.0
 
 
@@ -50,7 +50,7 @@ async def _set_recmode(components: Components, request: Request, mode: int) -> R
     """
     state = components.state
     if mode == RecoveryMode.ACTIVE and request.client is None:
-        # A recovery begins. It also serves all earlier requests for one.
+        # A recovery begins. It also satisfies all earlier requests for one.
         state.recovery_wanted = ""
         state.membership.drop_map()
         components.cluster_lock.begin_check()
@@ -101,7 +101,7 @@ def _vnnmap(components: Components, _request: Request, _value: None) -> Reply:
 
 
 async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) -> Reply:
-    """Take a new map, as soon as no node outside of it can have a lease from this node any more."""
+    """Install a new vnnmap, once all leases that this node granted to nodes outside it have expired."""
     state = components.state
     leadership, generation = state.leadership, state.generation
     while not (obstacle := _not_for_this_node(components, request)):
@@ -110,7 +110,7 @@ async def _set_vnnmap(components: Components, request: Request, wanted: VnnMap) 
             break
         await components.runner.limit(components.serve_lease.sight_changes(), wait_s, None)
         if state.generation != generation and is_later(state.generation, wanted.generation):
-            return refuse("a later recovery has brought its map")
+            return refuse("a later recovery has set its vnnmap")
         if request.client is None and state.leadership != leadership:
             return refuse("the leader's term has ended")
     if obstacle:
@@ -156,7 +156,7 @@ async def _start_recovery(components: Components, _request: Request, _value: Non
 
 
 async def _end_recovery(components: Components, _request: Request, _value: None) -> Reply:
-    """The recovery has succeeded. If it was this node's first one, the node goes on with its start."""
+    """The recovery has succeeded. If it was this node's first one, startup continues."""
     state = components.state
     state.recovery_ended_s = state.now_s
     state.recoveries += 1
@@ -175,9 +175,9 @@ async def _end_recovery(components: Components, _request: Request, _value: None)
 
 
 def _run_briefly(components: Components, event: str) -> Promise[EventResult]:
-    """Run an event whose scripts can make the recovery fail, but only within RECOVERY_WAIT_S.
+    """Run an event whose scripts can make the recovery fail, but only within RECOVERY_EVENT_TIMEOUT_S.
 
-    After that the recovery goes on without their result. Later events still wait until this one has ended.
+    After that the recovery continues without their result. Later events still wait until this one has ended.
     """
     return components.runner.limit(components.events.run(event), RECOVERY_WAIT_S, EventResult(0))
 

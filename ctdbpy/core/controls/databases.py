@@ -36,7 +36,7 @@ _ATTACHES: Final = {
 async def _attach(components: Components, request: Request, name: str) -> Reply:
     """Attach a database, and have other nodes attach it, too.
 
-    Local programs wait during a recovery (`Attaches.admit`). Other daemons do not: they may be leading it.
+    Local clients wait during a recovery (`Attaches.admit`). Other daemons do not: they may be leading it.
     """
     state = components.state
     opcode = Control(request.control.opcode)
@@ -70,7 +70,7 @@ async def _attach(components: Components, request: Request, name: str) -> Reply:
 
 
 def _detach(components: Components, request: Request, database: Database) -> Reply:
-    """Detach a database. A request from a local program is sent to every node, which then detaches it."""
+    """Detach a database. A request from a local client is sent to every node, which then detaches it."""
     state = components.state
     if state.tunables.allow_client_db_attach:
         return refuse(f"cannot detach {database.name!r}: AllowClientDBAttach is not 0")
@@ -221,7 +221,7 @@ def _cancel_update(_components: Components, request: Request, database: Database
 
 
 def _push_record(components: Components, request: Request, pushed: PushRecord) -> Reply:
-    """Refuse a push that the record engine has not taken (`engine.pushes`)."""
+    """Refuse a push that the record engine has not accepted (`engine.pushes`)."""
     database = components.state.databases.get(pushed.db_id)
     if database is None:
         return no_database(pushed.db_id)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Controls of ctdbpy's own. Upstream's daemons do not know them and refuse them with status -1."""
+"""Controls that only ctdbpy has. ctdbd refuses them with status -1."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from ctdbpy.wire.structures import (
 
 #: GET_CONNECTIONS is answered after this time, even if the number of connections has not changed.
 _CONNECTIONS_WAIT_S = 1.0
-#: GET_EVENTS waits no longer than this for a new event. It is far shorter than any time limit for answers.
+#: GET_EVENTS waits no longer than this for a new event. It is far shorter than any control timeout.
 _EVENTS_WAIT_S = 10.0
 #: In GET_PLACEMENTS this address asks for all addresses.
 _ALL = "0.0.0.0"
@@ -64,7 +64,7 @@ async def _connections(components: Components, _request: Request, known: int) ->
     """List the served connections as soon as their number differs from `known`, or after _CONNECTIONS_WAIT_S.
 
     A drain uses this to wait until clients have left, and asks again after each answer. The wait is far
-    shorter than any time limit for answers.
+    shorter than any control timeout.
     """
     state = components.state
     until_s = state.now_s + _CONNECTIONS_WAIT_S
@@ -151,7 +151,7 @@ def _confirm_fenced(components: Components, request: Request, pnn: int) -> Reply
 def _leave_out(components: Components, request: Request, pnn: int) -> Reply:
     state = components.state
     if request.client is not None or not state.is_led or request.pnn != state.leader:
-        return refuse("only the leader of this node may have a node left out")
+        return refuse("only the leader of this node may request the isolation of a node")
     if state.peer(pnn) is None or pnn in (state.pnn, state.leader):
         return refuse(f"node {pnn} cannot be left out")
     return Reply(int(components.third_nodes.leave_out(pnn)))
@@ -188,22 +188,22 @@ def _silences(components: Components, _request: Request, _value: None) -> Reply:
 
 
 async def _agree(components: Components, request: Request, text: str) -> Reply:
-    """Take a new agreement on what nodes need in order to serve.
+    """AGREE: store a new quorum configuration.
 
     Only the leader may change it. Otherwise nodes could agree to two different rules at once.
     """
     state = components.state
     if request.client is not None or request.pnn not in (state.leader, state.pnn):
-        return refuse(f"only its leader may tell node {state.pnn} what nodes need in order to serve")
+        return refuse(f"only its leader may change the quorum configuration of node {state.pnn}")
     agreement = parse_agreement(text)
     if agreement is None or not agreement.number:
-        return refuse(f"cannot understand the agreement {text!r}")
+        return refuse(f"cannot parse the quorum configuration {text!r}")
     reason = await components.agreements.take(agreement)
     return refuse(reason) if reason else OK
 
 
 async def _keys(components: Components, request: Request, _value: None) -> Reply:
-    """Give another daemon this node's keys. No program gets them, not even by way of another daemon."""
+    """Give another daemon this node's keys. Clients never get them, not even through another daemon."""
     if request.client is not None or request.control.client_id or request.pnn == components.state.pnn:
         return refuse("only daemons give each other cluster keys")
     given = await components.keys.give(request.pnn)

@@ -29,7 +29,7 @@ def _in_transaction(act: Callable[[Components, Database, int], _Answer]) -> Hand
     def handle(components: Components, request: Request, value: TransDb) -> _Answer:
         state = components.state
         if state.own.is_remote and state.is_recovering and request.pnn != state.leader:
-            # Requests of a former leader may come late over a long line.
+            # Requests of a former leader may arrive late over a WAN link.
             return refuse(f"node {request.pnn} does not lead this node")
         database = components.state.databases.get(value.db_id)
         if database is None:
@@ -79,9 +79,9 @@ async def _thaw_if_due(components: Components, database: Database, generation: i
     state = components.state
     obstacle = ""
     if state.lease.suspended:
-        # Sessions that cannot go on are reset before their programs get a record.
+        # Reset stale SMB sessions before their smbd can get a record.
         await components.addresses.operations.finish()
-        # The leader may have given this node up during this recovery. Then only another recovery can let it
+        # The leader may have excluded this node during this recovery. Then only another recovery can let it
         # serve again.
         obstacle = await components.serve_lease.lasting_obstacle(components.runner) or state.recovery_wanted
     if state.is_inactive:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The type of a control's handler, and wrappers that check what many handlers need."""
+"""The type of a control's handler, and wrappers for common checks."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def no_database(db_id: int) -> Reply:
 def of_database(act: Callable[[Components, Request, Database], Any]) -> Handler:
     """A handler for a control whose data is the id of a database.
 
-    `act` gets the database instead of the id.
+    `action` gets the database instead of the id.
     """
 
     def handle(components: Components, request: Request, db_id: int) -> Any:
@@ -33,7 +33,7 @@ def of_database(act: Callable[[Components, Request, Database], Any]) -> Handler:
 
 
 def of_client(act: Callable[[Components, Request, Any], Any]) -> Handler:
-    """A handler that refuses requests from other nodes: only local programs may use the control."""
+    """A handler that refuses requests from other nodes: only local clients may use the control."""
 
     def handle(components: Components, request: Request, value: Any) -> Any:
         if request.client is None:

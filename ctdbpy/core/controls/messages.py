@@ -33,7 +33,7 @@ from ctdbpy.wire.srvids import (
 )
 from ctdbpy.wire.structures import DisableMessage, NodeFlagChange, SrvidMessage
 
-#: The answer if recoveries cannot be disabled now, because one is under way: -EAGAIN.
+#: The answer if recoveries cannot be disabled now, because one is in progress: -EAGAIN.
 _AGAIN: Final = -11
 
 
@@ -108,7 +108,7 @@ def _reload_nodes(components: Components, _nothing: None) -> None:
 
 
 def _rebalance(components: Components, pnn: int) -> None:
-    """A node can have new public addresses. Start a takeover run that may give it some of them."""
+    """A node has new public addresses configured. Start a takeover run that may give it some of them."""
     if components.state.peer(pnn) is not None:
         components.takeovers.rebalance(pnn)
 

@@ -22,7 +22,7 @@ def _nodemap(components: Components, _request: Request, _value: None) -> Reply:
 
 @lru_cache(maxsize=1)
 def _packed_nodemap(rows: tuple[tuple[int, NodeFlag, str], ...]) -> bytes:
-    """The leader asks for it each second, and it seldom changes."""
+    """Cached: the leader requests the node map every second, and it seldom changes."""
     return NodeMap(tuple(NodeEntry(pnn, int(flags), SockAddr(where)) for pnn, flags, where in rows)).pack()
 
 

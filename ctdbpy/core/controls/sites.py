@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Controls by which the leader stops remote nodes and takes them in, and the promotion of a site.
+"""Controls by which the leader suspends and admits remote nodes, and the promotion of a site.
 
 Source: docs/decisions/020.
 """
@@ -66,7 +66,7 @@ async def _describe(components: Components, database: Database, leader: int, srv
 
 
 async def _freeze_and_send(components: Components, database: Database, leader: int, srvid: int) -> Reply:
-    """Freeze a database. The answer has the number for its `RemoteCopy`."""
+    """Freeze a database. The reply contains `RemoteCopy.number`."""
     freezes = components.freezes
     reply = await freezes.freeze(database)
     if not reply.is_good:
@@ -117,7 +117,7 @@ async def _resume(components: Components, request: Request, members: VnnMap) -> 
     state.records.begin_anew()
     state.sites.members = state.sites.remote.intersection(members.map)
     state.membership.begin_map(members.generation, set(members.map) - state.sites.remote)
-    state.set_recmode(RecoveryMode.NORMAL, f"node {request.pnn} takes this node in")
+    state.set_recmode(RecoveryMode.NORMAL, f"node {request.pnn} admits this node")
     components.serve_lease.recovered()
     return OK
 
@@ -135,7 +135,7 @@ def _obstacle(components: Components, request: Request, members: VnnMap) -> str:
     for database in state.databases.values():
         if database.generation != state.generation:
             return f"{database.name!r} was attached meanwhile"
-    # With another lock, it may have another cluster file system, too.
+    # A node that sees a different cluster lock may have a different cluster file system, too.
     return (is_free(state.lock.view) and state.lock.doubt) or components.serve_lease.obstacle()
 
 

@@ -18,11 +18,11 @@ from ctdbpy.core.state import State
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """What holds for an event on every node.
+    """The fixed properties of an event.
 
     args: The number of its arguments.
     in_recovery: It may also run during a recovery. Other events are refused then.
-    forgives_timeout: If its scripts take too long, they are killed, but the event counts as a success.
+    ignores_timeout: If its scripts take too long, they are killed, but the event counts as a success.
     """
 
     args: int = 0
@@ -51,7 +51,7 @@ EVENTS: Final = {
 class EventResult:
     """How an event ended, as in `inputs.EventEnded`. `text` explains a failure.
 
-    After a success, `text` names enabled scripts that were left out, if any. is_empty: no script is enabled.
+    After a success, `text` names enabled scripts that were skipped, if any. is_empty: no script is enabled.
     """
 
     status: int
@@ -104,14 +104,14 @@ class Events:
                 self._state.emit(StopEvent(event_id))
 
     def ended(self, ended: EventEnded) -> None:
-        """The scripts of an event have run, or could not."""
+        """Handle the result of an event's scripts."""
         name, promise = self._running.pop(ended.event_id)
         if ended.has_nfs and self._state.config.scripts_first is None:
             # NFS clients reclaim their locks in a grace period, which scripts begin before an address moves.
             self._state.scripts_first = True
         result = EventResult(ended.status, ended.text, ended.is_empty)
         if result.timed_out and EVENTS[name].forgives_timeout:
-            self._state.log(LogLevel.ERROR, f"{ended.text}; this node goes on as if the event had succeeded")
+            self._state.log(LogLevel.ERROR, f"{ended.text}; treating the event as successful")
             result = EventResult(0)
         if promise.done and not result.is_good:
             self._state.log(LogLevel.ERROR, f"{result.text}; this node had stopped waiting for the event")
@@ -124,7 +124,7 @@ class Events:
         return promise
 
     def seen(self, seen: ScriptsSeen) -> None:
-        """The pump has answered."""
+        """Handle the daemon's reply to `script_status`."""
         self._looks.resolve(seen.look_id, seen)
 
     @property

@@ -27,14 +27,14 @@ STARTUP_RETRY_S: Final = 5.0
 FIRST_INTERVAL_S: Final = 2.0
 #: Time to the next `monitor` after a change of health, to notice early if the change was only temporary.
 CHANGED_INTERVAL_S: Final = 5.0
-#: Time to the next try after an event was cancelled. The event that it gave way to ends soon, and the health
+#: Retry delay after an event was cancelled. The event that preempted it ends soon, and the health
 #: is not known yet.
 CANCELLED_INTERVAL_S: Final = 0.5
 #: The shortest timeout that a script's check can have. A quicker failure is not caused by a pause.
 SLOW_FAILURE_S: Final = 1.0
-#: The same while the leader waits for the result.
+#: Replaces CANCELLED_RETRY_S while the leader waits for the result.
 ASKED_INTERVAL_S: Final = 0.1
-#: A result is delayed if it comes this much later than after twice the time of the last good check.
+#: A check counts as delayed if it takes twice as long as the last good one, plus this margin.
 DELAYED_S: Final = 1.0
 
 #: Why a node is healthy.
@@ -44,7 +44,7 @@ _ALL_WELL: Final = "no event script reports a problem"
 class Health:
     """Runs `startup` and `monitor`, and sets this node's flag UNHEALTHY.
 
-    change_own(add, remove, reason): sets and clears flags of this node.
+    change_flags(add, remove, reason): sets and clears flags of this node.
     """
 
     def __init__(
@@ -144,7 +144,7 @@ class Health:
 
     @property
     def _is_out_of_service(self) -> bool:
-        """True while this node does not serve, so that scripts cannot judge how well it does."""
+        """True while this node does not serve, so that a health check would be meaningless."""
         state = self._state
         databases = state.databases.values()
         is_frozen = bool(databases) and all(database.is_frozen for database in databases)
@@ -193,8 +193,8 @@ class Health:
         if self._is_outdated:
             self._due_s = state.now_s
             return
-        # An address that is leaving lets no new connection in, and services of a suspended node wait for its
-        # databases. A script may then take its service for dead.
+        # An address that is being released accepts no connections, and services of a suspended node wait for
+        # its databases. A script may then wrongly report its service as dead.
         was_hindered = self._is_releasing() or state.lease.suspensions != suspensions
         if result.was_cancelled or (not result.is_good and was_hindered):
             state.log(LogLevel.INFO, result.text)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Changes to the addresses of this host, as promises, and which interface carried each address last."""
+"""Asynchronous operations on this host's IP addresses, and the last known interface of each."""
 
 from __future__ import annotations
 
@@ -23,16 +23,15 @@ from ctdbpy.core.state import State
 from ctdbpy.wire.structures import Connection, SockAddr
 
 _NOWHERE: Final[frozenset[str]] = frozenset()
-#: Stands for the address in an operation that concerns all of them.
+#: Placeholder for the address in an operation on all addresses.
 _ALL: Final = ""
 
 
 class AddressOperations:
-    """Asks the daemon to change this host, one *deed* for each change, and returns a promise for the result.
+    """Emits an effect for each operation, and returns a promise for its result.
 
-    A promise ends with an error text, or "". The daemon does the deeds on one address in the order in which
-    they were asked for. With `configure addresses = false` something else changes the host: then every deed
-    succeeds at once.
+    A promise resolves to an error text, or "". The daemon runs the operations on one address in order. With
+    `configure addresses = false` other software manages the addresses: then every operation succeeds at once.
     """
 
     def __init__(self, state: State, runner: Runner) -> None:
@@ -40,7 +39,7 @@ class AddressOperations:
         self._runner = runner
         self._last_id = 0
         self._under_way: dict[int, Promise[str]] = {}
-        #: By address: the number of deeds that are not finished yet.
+        #: By address: the number of operations that are not finished yet.
         self._busy: Counter[str] = Counter()
         #: By address: the interfaces of this host that carry it.
         self._carriers: Mapping[str, frozenset[str]] = {}
@@ -48,7 +47,7 @@ class AddressOperations:
     # -- changing the host -------------------------------------------------------------------------
 
     def put(self, entry: Entry) -> Promise[str]:
-        """Put the address on the entry's interface, and remove it from any other."""
+        """Assign the address to the entry's interface, and remove it from any other."""
         deed_id, promise = self._begin(entry.address)
         if not promise.done:
             self._state.emit(PutAddress(deed_id, entry.address, entry.prefix, entry.interface))
@@ -62,9 +61,9 @@ class AddressOperations:
         return promise
 
     def hold_answers(self, entry: Entry, ports: tuple[int, ...]) -> Promise[str]:
-        """Let programs finish the requests that clients sent to these ports, but hold the answers back.
+        """Let servers finish the requests received on these ports, but hold their replies back.
 
-        From now on no new connection to these ports gets in.
+        New connections to these ports are blocked.
         """
         deed_id, promise = self._begin(entry.address)
         if not promise.done:
@@ -72,7 +71,7 @@ class AddressOperations:
         return promise
 
     def part(self, entry: Entry) -> Promise[str]:
-        """When programs have closed their connections, let the held answers go out to the clients."""
+        """Wait until the servers have closed their connections, then deliver the held replies."""
         deed_id, promise = self._begin(entry.address)
         if not promise.done:
             self._state.emit(PartFromClients(deed_id, entry.address))
@@ -96,13 +95,13 @@ class AddressOperations:
             self._state.emit(StopAnnouncing(entry.address))
 
     def done(self, done: AddressDone) -> None:
-        """The daemon has finished a deed, or reports why it failed."""
+        """Handle the result of an operation."""
         promise = self._under_way.get(done.deed_id)
         if promise is not None:
             promise.resolve(done.error)
 
     async def finish(self) -> None:
-        """Wait until every deed that was asked for so far has succeeded or failed."""
+        """Wait until every operation started so far has succeeded or failed."""
         for promise in list(self._under_way.values()):
             await promise
 
@@ -132,7 +131,7 @@ class AddressOperations:
     # -- addresses on the host -----------------------------------------------------------------------
 
     def see(self, seen: HostSeen) -> None:
-        """Note which interface of this host carries which address."""
+        """Record which interface of this host carries which address."""
         carriers: dict[str, set[str]] = {}
         for each in seen.addresses:
             carriers.setdefault(SockAddr.of(each.address).host, set()).add(each.interface)
@@ -144,9 +143,9 @@ class AddressOperations:
 
     @property
     def are_busy(self) -> bool:
-        """True while any deed is unfinished."""
+        """True while any operation is unfinished."""
         return bool(self._busy)
 
     def is_busy(self, address: str) -> bool:
-        """True while a deed on this address is unfinished. `carriers` may then be out of date."""
+        """True while an operation on this address is pending. `interfaces_with` may then be stale."""
         return address in self._busy

@@ -37,10 +37,10 @@ class AddressRepair:
         self._deeds = addresses.operations
         self._mended_s: dict[str, float] = {}
         self._mends: set[str] = set()
-        #: Addresses that no node served when this node last looked, although this node could.
+        #: Addresses that no node served at the last check, although this node could serve them.
         self._asked: frozenset[str] = frozenset()
         self._seen = (0, False)
-        #: Interfaces for which this node has reported a trouble.
+        #: Interfaces for which this node has reported a warning.
         self._troubled: frozenset[str] = frozenset()
         self._ask_again_s: float | None = None
 
@@ -55,7 +55,7 @@ class AddressRepair:
             self._state.log(LogLevel.WARNING, change)
             self._addresses.run_reason = change
             for entry in self._table.entries.values():
-                # With changed interfaces the host may be able to put addresses that it could not put before.
+                # With changed interfaces the host may be able to assign addresses that failed before.
                 entry.refusals, entry.refused_until_s = 0, 0.0
         if self._state.config.moves_addresses:
             for entry in list(self._table.entries.values()):
@@ -66,7 +66,7 @@ class AddressRepair:
         text = ""
         if seen.hardware_address:
             text = (
-                f"another machine, with network card {seen.hardware_address}, has {seen.address} too: "
+                f"another machine, with MAC address {seen.hardware_address}, has {seen.address} too: "
                 "clients may reach either of them"
             )
             self._state.log(LogLevel.ERROR, text)
@@ -110,7 +110,7 @@ class AddressRepair:
             self._runner.spawn(f"mend {entry.address}", self._mend_later(entry))
 
     async def _mend_later(self, entry: Entry) -> None:
-        """Repair an address now, or MEND_AGAIN_S after its last repair: another program may undo each one."""
+        """Repair an address now, or REPAIR_INTERVAL_S after its last repair: other software may undo it."""
         again_s = self._mended_s.get(entry.address, 0.0) + MEND_AGAIN_S - self._state.now_s
         if entry.address in self._mended_s and again_s > 0:
             await self._runner.sleep(again_s)
@@ -137,15 +137,15 @@ class AddressRepair:
             better = self._table.better_interface(entry)
             if better:
                 return await self._addresses.update(entry, better)
-        text = f"{full(entry)} is on {where}: puts it back on {entry.interface}"
+        text = f"{full(entry)} is on {where}: restoring it on {entry.interface}"
         self._state.log(LogLevel.WARNING, text)
         order_number = entry.order_number
         error = await self._deeds.put(entry)
         if not error and entry.order_number == order_number:
             self._deeds.announce(entry, tuple(entry.connections))
             if entry.interface not in carriers:
-                # Routes have gone with the address. Scripts add them at `takeip` and `ipreallocated`, and a
-                # takeover run brings both events.
+                # The kernel removed the routes with the address. Scripts add them at `takeip` and
+                # `ipreallocated`, and a takeover run triggers both events.
                 entry.owes_scripts = True
                 self._addresses.run_reason = f"{entry.address} was put back on {entry.interface}"
         return error
@@ -153,7 +153,7 @@ class AddressRepair:
     # -- asking for takeover runs ------------------------------------------------------------------
 
     def settle(self) -> None:
-        """Ask for a takeover run after each change, and every ASK_AGAIN_S while one is needed.
+        """Ask for a takeover run after each change, and every REQUEST_INTERVAL_S while one is needed.
 
         A run is needed while no node serves some address that this node could serve.
         """
@@ -188,8 +188,8 @@ class AddressRepair:
         self._troubled = frozenset(troubles)
 
     def _ask_for_run(self, why: str) -> None:
-        """Ask the leader for a takeover run. Every node gets the request, for the leader may change."""
-        self._state.log(LogLevel.INFO, f"asks for a takeover run: {why}")
+        """Ask the leader for a takeover run. Every node gets the request, because the leader may change."""
+        self._state.log(LogLevel.INFO, f"requesting a takeover run: {why}")
         run = SrvidMessage(self._state.pnn, 0)
         self._state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
 

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """This node's public addresses: taking one, releasing one, dropping all.
 
-To take an address, this node puts it on an interface, announces it, tells local programs, and then runs event
-scripts. To release one, it tells local programs, removes the address, ends its connections, and then runs
-event scripts. With `scripts_first` the scripts run before the address moves. A node that leaves the cluster
-drops all addresses in the same step, without waiting for scripts. One without a lease goes silent first.
+To take an address, this node assigns it to an interface, announces it, notifies local clients, and then runs
+event scripts. To release one, it notifies local clients, removes the address, ends its connections, and then
+runs event scripts. With `scripts_first` the scripts run before the address moves. A node that leaves the
+cluster drops all addresses in the same step, without waiting for scripts. A node without a lease first only
+blocks their traffic (see `silence`).
 
-The last order for an address wins. Earlier orders that are still under way are answered with `OTHER_ORDER`.
+The last request for an address wins. Earlier requests that are still in progress fail with `SUPERSEDED`.
 
 Source: docs/reference 7.14; docs/decisions/007.
 """
@@ -30,24 +31,24 @@ from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
 from ctdbpy.wire.srvids import SRVID_REBALANCE_NODE, SRVID_RELEASE_IP, SRVID_TAKE_IP
 from ctdbpy.wire.structures import Connection
 
-#: The answer to an order that comes during a recovery. The leader repeats the order after it.
+#: The error for a request during a recovery. The leader retries afterwards.
 IN_RECOVERY: Final = "this node is in recovery"
-#: The status of an error that concerns single addresses. The node can still serve the others.
+#: The status of an error that affects individual addresses. The node can still serve the others.
 ADDRESS_REFUSED: Final = -errno.EADDRNOTAVAIL
-OTHER_ORDER: Final = "a newer order for this address has come"
+OTHER_ORDER: Final = "superseded by a newer request for this address"
 
-#: If the host cannot remove a dropped address, this node tries again at this interval.
+#: If the host cannot remove a dropped address, this node retries at this interval.
 DROP_AGAIN_S: Final = 1.0
 #: If the event `takeip` fails, it runs again after this time.
 SCRIPTS_AGAIN_S: Final = 10.0
-#: If this host cannot put an address, it leaves the address to other nodes for this time. After each further
-#: failure in a row the time doubles, up to REFUSED_MAX_S.
+#: If this host cannot assign an address, it leaves the address to other nodes for this time. After each
+#: further failure in a row the time doubles, up to BACKOFF_MAX_S.
 REFUSED_S: Final = 5.0
 REFUSED_MAX_S: Final = 300.0
-#: Most addresses that one log line names.
+#: Maximum number of addresses that one log line names.
 NAMES_MAX: Final = 20
 
-#: Flags of a node that may serve no address. A plain number, because each step tests it.
+#: Flags of a node that may serve no address. An int for speed: each step tests it.
 _HINDERING: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
 
 _Event = Callable[..., Promise[Any]]
@@ -127,7 +128,7 @@ class Addresses:
             if problem:
                 self.table.vacate(entry)
                 return problem
-        # Only these connections were the previous node's. Those added during `put` are this node's own.
+        # Only these connections were the previous node's. Those added during `assign` are this node's own.
         inherited = tuple(entry.connections)
         entry.orphans.clear()
         error = await self.operations.put(entry)
@@ -145,7 +146,7 @@ class Addresses:
         return ""
 
     def _leave_to_others(self, entry: Entry) -> None:
-        """This host could not put an address: leave it to other nodes for a while, then offer to serve it."""
+        """This host could not assign an address: leave it to other nodes for a while, then retry."""
         wait_s = min(REFUSED_S * 2**entry.refusals, REFUSED_MAX_S)
         entry.refusals += 1
         entry.refused_until_s = self._state.now_s + wait_s
@@ -157,9 +158,9 @@ class Addresses:
         self._runner.spawn(f"offer {entry.address} again", offer_again())
 
     def _announce(self, entry: Entry, inherited: tuple[Connection, ...]) -> None:
-        """Tell the network, the address's old clients and local programs that this node has the address.
+        """Tell the network, the address's old clients and local clients that this node has the address.
 
-        The old clients get tickles and connect anew, so their old connections are taken off the list.
+        The old clients get tickles and reconnect, so their old connections are taken off the list.
         """
         self.operations.announce(entry, inherited)
         for connection in inherited:
@@ -186,7 +187,7 @@ class Addresses:
         return "" if result.is_good else str(result.text)
 
     def _tell_scripts(self, entry: Entry) -> None:
-        """Start the event `takeip`. `scripts_problem` waits for its result."""
+        """Start the event `takeip`. `wait_for_takeip` waits for its result."""
         args = (entry.interface, entry.address, str(entry.prefix))
         order_number = entry.order_number
 
@@ -199,7 +200,7 @@ class Addresses:
             if result.is_good:
                 return ""
             if result.was_cancelled:
-                # A recovery has begun and cancels events. `settle` runs the event again when it is over.
+                # A recovery has begun and cancels events. `reconcile` runs the event again when it is over.
                 self._owed[entry.address] = self._state.now_s
                 text = f"serves {entry.address}, but {result.text}; it runs again after the recovery"
                 self._state.log(LogLevel.NOTICE, text)
@@ -239,7 +240,7 @@ class Addresses:
 
     @property
     def is_releasing(self) -> bool:
-        """True while an address is on its way off this host."""
+        """True while an address is being released."""
         return not all(each.done for each in self._releases.values())
 
     async def _release(self, entry: Entry, pnn: int) -> str:
@@ -274,9 +275,9 @@ class Addresses:
         return ""
 
     def _served_ports(self, entry: Entry) -> tuple[int, ...]:
-        """The ports at which local programs serve clients of an address, by the connections they registered.
+        """The ports on which local servers listen for an address, from the connections they registered.
 
-        These programs close their connections when they get the message RELEASE_IP.
+        These servers close their connections when they get the message RELEASE_IP.
         """
         served = (each for client in self._state.clients.values() for each in client.connections)
         return tuple(sorted({each.dst.port for each in served if each.dst.host == entry.address}))
@@ -286,13 +287,13 @@ class Addresses:
         self._tell_programs(SRVID_RELEASE_IP, entry)
 
     async def _releaseip(self, entry: Entry, interface: str) -> None:
-        """Run the event `releaseip`. The address goes even if a script fails, as with upstream."""
+        """Run the event `releaseip`. The address is released even if a script fails, as with upstream."""
         result = await self._run_event("releaseip", interface, entry.address, str(entry.prefix))
         if not result.is_good:
             self._state.log(LogLevel.ERROR, f"has released {entry.address}, but {result.text}")
 
     def _settle_at(self, entry: Entry, pnn: int) -> None:
-        """If this node does not have the address, note that node `pnn` has it. Forget a deleted address."""
+        """If this node does not have the address, record that node `pnn` has it. Forget a deleted address."""
         if entry.is_here:
             return
         if entry.is_leaving and self.table.find(entry.address) is entry:
@@ -300,7 +301,7 @@ class Addresses:
         self.table.place(entry, NOBODY if pnn == self._state.pnn else pnn)
 
     def drop_all(self, reason: str) -> None:
-        """Release all addresses in this very step.
+        """Release all addresses immediately.
 
         Event scripts run afterwards, whatever `scripts_first` says.
         """
@@ -312,7 +313,7 @@ class Addresses:
             self.drop(entry)
 
     def drop(self, entry: Entry) -> None:
-        """Release one address in this very step; see `drop_all`."""
+        """Release one address immediately; see `drop_all`."""
         self._count_order(entry)
         self._releases.pop(entry.address, None)
         interface = entry.interface
@@ -342,7 +343,7 @@ class Addresses:
         return problem
 
     def delete(self, entry: Entry) -> None:
-        """DEL_PUBLIC_IP: remove an address. If this node has it, the entry goes when it has been released."""
+        """DEL_PUBLIC_IP: remove an address. If this node has it, the entry stays until the release."""
         if entry.is_here:
             entry.is_leaving = True
             self.run_reason = f"public address {entry.address} was deleted on this node"
@@ -381,7 +382,7 @@ class Addresses:
         return "; ".join(problems)
 
     def file_read(self, read: PublicAddressesRead) -> None:
-        """The daemon has read the configured addresses, or reports why it could not."""
+        """Handle the result of `ReadPublicAddresses`."""
         self._reads.resolve(read.read_id, read)
 
     # -- addresses that this node could serve --------------------------------------------------------
@@ -395,7 +396,7 @@ class Addresses:
         state = self._state
         if state.runstate is not RunState.RUNNING or state.own.flags & ~NodeFlag.UNHEALTHY:
             return []
-        # If an interface is removed or switched off, the kernel may have removed its addresses, too.
+        # If an interface is removed or set down, the kernel may have removed its addresses, too.
         kept = [
             entry
             for entry in self.table.here.values()
@@ -412,9 +413,9 @@ class Addresses:
         ]
 
     def _is_left_to_others(self, entry: Entry) -> bool:
-        """True if this host has failed to put the address, and should not be given it now.
+        """True if this host has failed to assign the address, and should not be given it now.
 
-        That is so until `refused_until_s`, and for as long as another node serves the address.
+        That is so until `backoff_until_s`, and for as long as another node serves the address.
         """
         if not entry.refusals:
             return False
@@ -485,17 +486,17 @@ class Addresses:
 
     @property
     def deadline_s(self) -> float | None:
-        """When `settle` is due: to drop addresses because no recovery succeeds, or to run `takeip` again."""
+        """When `reconcile` is due: to drop addresses because no recovery succeeds, or to retry `takeip`."""
         drop_s = self._drop_s if self.table.here else None
         owed = () if self._state.is_recovering else self._owed.values()
         return earliest(drop_s, self.silence.deadline_s, *owed)
 
     def wake(self, now_s: float) -> None:
-        """Call `settle`."""
+        """Call `reconcile`."""
         self.settle()
 
     def validate(self) -> None:
-        """Check every relation between the table and this node's state."""
+        """Check the invariants of the table and this node's state."""
         state, table = self._state, self.table
         for entry in table.entries.values():
             assert (entry.pnn == state.pnn) is entry.is_here, entry
@@ -508,7 +509,7 @@ class Addresses:
             assert not state.is_inactive, table.here
             assert table.is_silent or not state.lease.presumed_dead, table.here
 
-    # -- in detail ---------------------------------------------------------------------------------
+    # -- helpers -----------------------------------------------------------------------------------
 
     def _count_order(self, entry: Entry) -> int:
         entry.order_number += 1
@@ -519,5 +520,5 @@ class Addresses:
 
 
 def full(entry: Entry) -> str:
-    """The address with its prefix length, as the configuration file has it."""
+    """The address in CIDR notation."""
     return f"{entry.address}/{entry.prefix}"

@@ -22,9 +22,9 @@ from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import Connection, SockAddr, TickleList
 
-#: Most connections that one local program may register. More than this is a fault of the program.
+#: Maximum number of connections that one local server may register. More than this is a bug in the server.
 CLIENT_MAX: Final = 10_000
-#: Most connections that are kept for one address. Clients beyond that get no tickle.
+#: Maximum number of connections that are kept for one address. Clients beyond that get no tickle.
 ADDRESS_MAX: Final = 20_000
 
 
@@ -41,7 +41,7 @@ class Connections:
     # -- programs of this node ------------------------------------------------------------------
 
     def opened(self, client: Client, connection: Connection) -> str:
-        """A local program serves this connection from now on. Returns why it must not, or ""."""
+        """A local server serves this connection from now on. Returns why it must not, or ""."""
         if not self._table.entries:
             # Without public addresses there is no node that could send a tickle for it.
             return ""
@@ -63,7 +63,7 @@ class Connections:
         return ""
 
     def closed(self, client: Client, connection: Connection) -> str:
-        """A local program's connection has ended. Returns an error if it had not registered it."""
+        """A local server's connection has ended. Returns an error if it had not registered it."""
         connection = canonical(connection)
         if problem := self.passed(client, connection):
             return problem
@@ -71,7 +71,7 @@ class Connections:
         return ""
 
     def passed(self, client: Client, connection: Connection) -> str:
-        """A local program has handed its connection to another.
+        """A local server has handed its connection to another.
 
         Returns an error if it had not registered it.
         """
@@ -85,7 +85,7 @@ class Connections:
         return ""
 
     def client_gone(self, client: Client) -> None:
-        """A local program has left, so its connections have ended.
+        """A local server has disconnected, so its connections have ended.
 
         Connections to an address that this node is releasing stay listed, for the next node to send tickles.
         """
@@ -95,11 +95,11 @@ class Connections:
         self._change.resolve(None)
 
     def served(self) -> list[Connection]:
-        """Connections to public addresses that programs on this node serve."""
+        """Connections to public addresses that processes on this node serve."""
         return [each for client in self._state.clients.values() for each in client.connections]
 
     def changes(self) -> Promise[None]:
-        """A promise that is done when a local program's connections change."""
+        """A promise that is done when a local server's connections change."""
         if self._change.done:
             self._change = Promise()
         return self._change
@@ -117,7 +117,7 @@ class Connections:
     def add(self, connection: Connection, *, tell_later: bool) -> str:
         """List a connection to a public address. Returns why it cannot be kept, or "".
 
-        With `tell_later`, other nodes get the changed list at the next TickleUpdateInterval.
+        With `delayed_update`, other nodes get the changed list at the next TickleUpdateInterval.
         """
         if not self._table.entries:
             return ""
@@ -149,9 +149,9 @@ class Connections:
         return ""
 
     def orphaned(self, ended: Iterable[Connection]) -> None:
-        """The host ended these connections because their address left. Tell other nodes of unlisted ones.
+        """The host reset these connections when it released their address. Broadcast the unlisted ones.
 
-        Programs register a connection some time after the client has opened it. Without this, the next node
+        Servers register a connection some time after the client has opened it. Without this, the next node
         could not send tickles to such clients.
         """
         for connection in map(canonical, ended):

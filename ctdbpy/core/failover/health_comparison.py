@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The leader's proof that a healthy node is better than an unhealthy one, before an address moves.
+"""Before an address leaves an unhealthy node, the leader verifies that the target is really healthier.
 
 Nodes run `monitor` at different moments, so their flags may differ although they share a fault. The leader
 therefore has the nodes checked (CHECK_HEALTH):
 
-1. The healthy nodes that could take an address. Only those count whose new check is good.
-2. Then the unhealthy nodes that have addresses. Only those give them up whose new check is bad. This step is
-   left out for a node that has only just failed, if the checks of step 1 took no longer than usual.
+1. The healthy nodes that could take an address. A node qualifies only if its new check passes.
+2. Then the unhealthy nodes that have addresses. A node loses them only if its new check fails. This step is
+   skipped for a node that has only just failed, if the checks of step 1 took no longer than usual.
 
-Any change of flags discards the result. Nodes that cannot be asked are judged by their flags.
+Any change of flags discards the result. For nodes without CHECK_HEALTH, the flags decide.
 
 Source: docs/decisions/027.
 """
@@ -30,7 +30,7 @@ from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import CheckResult
 
-#: A node has only just failed for this time after its flag has changed.
+#: A node counts as "just failed" for this time after its flag has changed.
 JUST_FAILED_S: Final = 1.0
 #: After the first node has given the expected result, the others have this long. One may hang.
 OTHERS_S: Final = 1.0
@@ -53,7 +53,7 @@ class _Case:
     began_s: float
     worse: frozenset[int] = frozenset()
     better: frozenset[int] = frozenset()
-    #: Done when there is a result, or when the case is discarded.
+    #: Done when there is a result, or when the round is discarded.
     ended: Promise[bool] = field(default_factory=Promise)
     #: A run has planned with the result.
     is_used: bool = False
@@ -62,7 +62,7 @@ class _Case:
 class Comparison:
     """Compares unhealthy nodes that have addresses with the nodes that could take them.
 
-    can_ask(pnn): True if the node knows CHECK_HEALTH. want_run(): requests a takeover run.
+    supports_check(pnn): True if the node knows CHECK_HEALTH. request_run(): requests a takeover run.
     """
 
     def __init__(
@@ -113,7 +113,7 @@ class Comparison:
         return {each.ip: case.better if each.pnn in case.worse else frozenset() for each in addresses}
 
     async def ends_soon(self) -> bool:
-        """Wait for a result that no run has used yet. Returns False if none is to come, or not soon."""
+        """Wait for a result that no run has used yet. Returns False if none is pending, or on timeout."""
         case = self._case
         if case is None or case.is_used or self._state.now_s >= case.began_s + SOON_S:
             return False
@@ -129,12 +129,10 @@ class Comparison:
 
     async def _compare(self, case: _Case) -> None:
         state = self._state
-        text = (
-            f"has nodes {ranges(sorted(case.targets))} checked before they take addresses of unhealthy nodes"
-        )
+        text = f"checking nodes {ranges(sorted(case.targets))} before they take addresses of unhealthy nodes"
         state.log(LogLevel.INFO, text)
         fresh = {pnn for pnn, at_s in self._failed_s.items() if case.began_s - at_s <= JUST_FAILED_S}
-        # Checks that begin again, as after a recovery, would not show for how long they have hung already.
+        # Restarted checks, as after a recovery, would not show for how long they have hung already.
         self._failed_s = {}
         better = await self._ask(case.targets, (CheckResult.GOOD, CheckResult.DELAYED))
         if CheckResult.DELAYED in better.values() or not case.sources <= fresh:

@@ -16,7 +16,7 @@ from ctdbpy.core.inputs import HomeNodesRead
 from ctdbpy.core.procedures import Pending, Runner
 from ctdbpy.core.state import State
 
-#: Limit for reading the file: addresses must move even if the disk hangs.
+#: Timeout for reading the file: addresses must move even if the disk hangs.
 _LIMIT_S: Final = 1.0
 
 
@@ -46,5 +46,5 @@ class Homes:
         return self._known
 
     def file_read(self, read: HomeNodesRead) -> None:
-        """The daemon has read the file, or reports why it could not."""
+        """Handle the result of `ReadHomeNodes`."""
         self._reads.resolve(read.read_id, read)

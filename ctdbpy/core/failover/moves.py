@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The calculations of a takeover run: from the answers of the nodes to the orders that they are sent.
+"""The calculations of a takeover run: from the answers of the nodes to the requests that they are sent.
 
     survey = survey_of(answers, flags)      which addresses nodes know, have and could serve
     plan = allocate(survey.addresses, rules)
-    transfers = transfers_of(survey, plan)  the orders for each address, the urgent ones first
+    transfers = transfers_of(survey, plan)  the requests for each address, the urgent ones first
 
-The order rule: a node takes an address only after every node that said it had the address has released it. If
-a release fails, no node takes that address in this run. Other addresses do not wait for it.
+Release before takeover: a node takes an address only after every node that said it had the address has
+released it. If a release fails, no node takes that address in this run. Other addresses do not wait for it.
 
 Source: docs/reference 7.14, 7.17.
 """
@@ -22,7 +22,7 @@ from ctdbpy.core.failover.slices import DECODED, Sliced, at_once
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.structures import PublicIp, SockAddr
 
-#: Flags that keep a node from serving addresses, with words for "node 2 is ...". The first one set counts.
+#: Flags that keep a node from serving addresses, with a phrase for "node 2 is ...". The first one set counts.
 _WORDS: Final = (
     (NodeFlag.DELETED, "deleted"),
     (NodeFlag.DISCONNECTED, "disconnected"),
@@ -55,7 +55,10 @@ class Survey:
 
     @property
     def is_idle(self) -> bool:
-        """True if no node has an address or could serve one. Then nodes need no order, only IPREALLOCATED."""
+        """True if no node has an address or could serve one.
+
+        Then nodes need no request, only IPREALLOCATED.
+        """
         return not any(address.available_on or self.holders[address.ip] for address in self.addresses)
 
     @property
@@ -81,14 +84,14 @@ class Survey:
 
 @dataclass(frozen=True, slots=True)
 class Transfer:
-    """The orders for one address: some nodes release it, then one takes it.
+    """The requests for one address: some nodes release it, then one takes it.
 
     Attributes:
         order: The address and its next node, as all its RELEASE_IP and TAKEOVER_IP controls carry them.
         holders: Nodes that have the address. All must release it before another node takes it.
         others: Nodes that are only told which node has the address. Nothing waits for their answers.
         is_urgent: The address is not on its next node, or on other nodes as well.
-        is_kept: The address stays on a node that cannot serve it well. That node gets no order.
+        is_kept: The address stays on a node that cannot serve it well. That node gets no request.
     """
 
     order: PublicIp
@@ -150,7 +153,7 @@ def survey_in_slices(answers: Iterable[Answer], flags: Mapping[int, NodeFlag]) -
 
 
 def hindrances_of(flags: Mapping[int, NodeFlag]) -> dict[int, str]:
-    """Why nodes may not serve addresses, for `Rules.hindrances`."""
+    """Why nodes may not serve addresses, for `Rules.unavailable_reasons`."""
     words = {}
     for pnn, own in flags.items():
         for flag, word in _WORDS:
@@ -161,9 +164,9 @@ def hindrances_of(flags: Mapping[int, NodeFlag]) -> dict[int, str]:
 
 
 def transfers_of(survey: Survey, plan: Plan) -> tuple[Transfer, ...]:
-    """The orders for every address: first the urgent ones, then the others, both in the plan's order.
+    """The requests for every address: first the urgent ones, then the others, both in the plan's order.
 
-    Addresses that stay get orders, too, as upstream's do. They correct nodes that have a wrong idea of them.
+    Addresses that stay get requests, too, as upstream's do. They correct nodes with a stale view.
     """
     return at_once(transfers_in_slices(survey, plan))
 
@@ -191,7 +194,7 @@ def transfers_in_slices(survey: Survey, plan: Plan) -> Sliced[tuple[Transfer, ..
 
 
 def may_take(transfer: Transfer, released_by: Iterable[int]) -> bool:
-    """The order rule: True once every node that had the address has released it."""
+    """Release before takeover: True once every node that had the address has released it."""
     if transfer.taker is None or transfer.is_kept:
         return False
     return frozenset(transfer.holders) <= frozenset(released_by)

@@ -28,7 +28,7 @@ from ctdbpy.wire.srvids import SRVID_PLACEMENTS
 from ctdbpy.wire.structures import Placement, Placements, Reason, SockAddr, reason_text
 
 KIND: Final = "address"
-#: Most reasons in one message.
+#: Maximum number of reasons in one message.
 PART: Final = 500
 
 
@@ -52,7 +52,7 @@ class PlacementReasons:
     # -- reasons of this node -----------------------------------------------------------------------
 
     def planned(self, plan: Plan) -> None:
-        """A takeover run of this node has made this plan: note the reason for every address that it moves."""
+        """Record the reason for every address that this node's plan moves."""
         for address, placement in plan.placements.items():
             pnn = NOBODY if placement.pnn is None else placement.pnn
             known = self._known.get(address)
@@ -66,7 +66,10 @@ class PlacementReasons:
                 self.decided(address, pnn, known.text, owner)
 
     def decided(self, address: str, pnn: int, why: str, owner: int | None = None) -> None:
-        """Note why an address goes to node `pnn`, or to no node (`NOBODY`). By default that is its owner."""
+        """Record why an address goes to node `pnn`, or to no node (`NOBODY`).
+
+        By default that is its owner.
+        """
         state = self._state
         flags = 0 if owner is None or owner == pnn else owner + 1
         reason = Reason(state.wall_us, pnn, state.pnn, flags, KIND, reason_text(why))
@@ -124,7 +127,7 @@ class PlacementReasons:
         self._known[address] = reason
 
     def set_clock(self, ahead_s: float) -> None:
-        """This host's wall clock was set ahead by `ahead_s`: shift the times of the reasons that it gave."""
+        """This host's wall clock was set ahead by `ahead_s`: shift the times of this node's reasons."""
         ahead_us = round(ahead_s * 1_000_000)
         for address, reason in self._known.items():
             if reason.source == self._state.pnn:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A node that must not serve goes silent first, and drops its public addresses only if it has to.
+"""A node that must not serve first *silences* (blocks) its traffic, and drops its addresses only if needed.
 
-A silent host keeps its addresses and sockets, but no packet gets in or out. If no recovery goes on without
-the node meanwhile, its clients notice only a delay.
+A silent host keeps its addresses and sockets, but no packet gets in or out. If no recovery excludes the node
+meanwhile, its clients notice only a delay.
 
 Source: docs/decisions/026.
 """
@@ -17,8 +17,9 @@ from ctdbpy.core.failover.table import AddressTable
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import State
 
-#: A node is silent for at most this long. By then Windows has given up its sessions. Until then the node's
-#: programs keep their locks in the cluster file system, unless it hears that another host has its addresses.
+#: A node is silent for at most this long. By then Windows has timed out its sessions. Until then the node's
+#: processes keep their locks in the cluster file system, unless it learns that another host has its
+#: addresses.
 SILENT_MAX_S: Final = 60.0
 
 
@@ -30,12 +31,12 @@ class Silence:
         self._table = table
         self._operations = operations
         self._since_s = 0.0
-        #: While this node is silent: the host's answer to that request.
+        #: While this node is silent: the result of `AddressOperations.silence`.
         self._answer: Promise[str] | None = None
         self._paused: tuple[int, ...] = ()
 
     def begin(self, reason: str) -> None:
-        """Go silent, unless this node is so already."""
+        """Go silent, unless this node already is."""
         state = self._state
         if self._answer is None:
             self._since_s, self._answer = state.now_s, self._operations.silence()
@@ -53,12 +54,13 @@ class Silence:
         return ""
 
     def reason_to_drop(self) -> str:
-        """Why the sessions of this silent node cannot go on, "" if they still may."""
+        """Why the sessions of this silent node cannot resume, "" if they still can."""
         state = self._state
         if self._answer is None:
             return ""
         if state.own.is_remote or not state.config.puts_addresses:
-            # A remote node rejoins without its records. Addresses that another program puts are not silenced.
+            # A remote node rejoins without its records. Addresses that other software manages are not
+            # silenced.
             return self.reason_to_begin()
         if self._answer.done and self._answer.result():
             return f"cannot silence them: {self._answer.result()}"
@@ -67,7 +69,7 @@ class Silence:
         return state.lease.left_out
 
     def settle(self) -> None:
-        """Pause the programs that serve clients while this node is silent. End that after a recovery."""
+        """Pause the server processes while this node is silent. Resume after a recovery."""
         if self._answer is None:
             return
         if (pids := self._programs_to_pause()) != self._paused:
@@ -87,7 +89,7 @@ class Silence:
         if state.config.puts_addresses:
             state.emit(ResumeAddresses())
         for entry in table.here.values():
-            # Neighbours may have asked for the address in vain, and other nodes have missed connections.
+            # ARP requests may have gone unanswered, and other nodes have missed connections.
             self._operations.announce(entry, ())
             table.unsent_connections.add(entry.address)
         if table.here:
@@ -95,9 +97,9 @@ class Silence:
             state.log(LogLevel.NOTICE, f"{text}: no recovery went on without this node")
 
     def _programs_to_pause(self) -> tuple[int, ...]:
-        """smbd would otherwise go on with requests that it has received but not read yet.
+        """The servers to pause. smbd would otherwise process the requests in its socket buffers.
 
-        A program that holds a record is not paused, because the next recovery has to wait for it.
+        A process that holds a record is not paused, because the next recovery has to wait for it.
         """
         state = self._state
         is_taken_in = state.membership.map_is_new and not state.recovery_wanted

@@ -17,7 +17,7 @@ Sliced = Generator[int, None, T]
 
 #: Units of work in a slice, about 2 ms. The daemon checks its lease between slices; a lease is far longer.
 SLICE: Final = 10_000
-#: Units of work for decoding or building one address entry, and for sending one order to a node.
+#: Units of work for decoding or building one address entry, and for sending one request to a node.
 DECODED: Final = 10
 ORDERED: Final = 150
 

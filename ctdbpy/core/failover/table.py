@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The public addresses that this node knows: which node has each, and which interfaces could carry it.
 
-This module only keeps the facts; `failover.addresses` changes them. Replies list the newest entry first, as
+This module only holds the data; `failover.addresses` changes them. Replies list the newest entry first, as
 upstream's do.
 
 Source: docs/reference 3.4, 5.6 (77, 78, 90, 123, 124, 125), 7.14.
@@ -26,7 +26,8 @@ from ctdbpy.wire.structures import (
     SockAddr,
 )
 
-#: Most public addresses on a node. It keeps a faulty program that adds addresses from filling the memory.
+#: Maximum number of public addresses on a node. It keeps a faulty program that adds addresses from filling
+#: the memory.
 ADDRESSES_MAX: Final = 10_000
 #: An address leaves a working interface only for one that carries at least this many fewer addresses.
 _GAIN_MIN: Final = 2
@@ -44,7 +45,7 @@ class Interface:
     name: str
     is_linked: bool = True
     is_marked_up: bool = True
-    #: It was marked down although it had a link. That is an order to give up its addresses, not a fault.
+    #: It was marked down although it had a link. That is a request to release its addresses, not a fault.
     is_withdrawn: bool = False
     #: Number of public addresses that this node has on it.
     references: int = 0
@@ -66,24 +67,25 @@ class Entry:
     interfaces: tuple[str, ...]
     pnn: int = NOBODY
     interface: str = ""
-    #: Deleted from the configuration while this node had it: the entry goes when the address is released.
+    #: Deleted from the configuration while this node had it: the entry is removed when the address is
+    #: released.
     is_leaving: bool = False
     #: This node is releasing it. Connections that end meanwhile stay listed, so that the next node sends
     #: tickles to their clients.
     is_releasing: bool = False
-    #: The interface carries it: putting it there has succeeded.
+    #: It has been assigned to the interface.
     is_put: bool = False
-    #: Number of orders to take or release it. A procedure that finds another number after an `await` stops,
-    #: because a newer order has come.
+    #: Counts the requests to take or release it. A procedure that finds another number after an `await`
+    #: stops, because a newer request has superseded it.
     order_number: int = 0
-    #: How many times in a row this host has failed to put it on an interface. This host then tries again only
-    #: while no other node has the address, and not before `refused_until_s`.
+    #: How many times in a row this host has failed to assign it to an interface. This host then retries only
+    #: while no other node has the address, and not before `backoff_until_s`.
     refusals: int = 0
     refused_until_s: float = 0.0
     #: The event `takeip` for this address has not run yet, or has failed.
     owes_scripts: bool = False
     connections: dict[Connection, None] = field(default_factory=dict)
-    #: Connections to the previous node that this node hears of while it puts the address on an interface.
+    #: Connections to the previous node that are reported while this node assigns the address.
     orphans: list[Connection] = field(default_factory=list)
 
     @property
@@ -104,7 +106,7 @@ class AddressTable:
         self.interfaces: dict[str, Interface] = {}
         #: The addresses that this node serves or is taking.
         self.here: dict[str, Entry] = {}
-        #: These addresses are silent: another node may serve them by now.
+        #: Traffic to the local addresses is blocked: another node may serve them by now.
         self.is_silent = False
         #: Addresses of this node whose lists of connections have changed since they were sent to other nodes.
         self.unsent_connections: set[str] = set()
@@ -136,7 +138,7 @@ class AddressTable:
         return ""
 
     def change(self, entry: Entry, wanted: PublicAddress) -> None:
-        """Set other interfaces, or another prefix, for an address. They count when it is next taken."""
+        """Set other interfaces, or another prefix, for an address. They apply at the next takeover."""
         entry.prefix = wanted.prefix
         entry.interfaces = wanted.interfaces
         self.changes += 1
@@ -187,7 +189,7 @@ class AddressTable:
     # -- where an address is ------------------------------------------------------------------------
 
     def occupy(self, entry: Entry, interface: str) -> None:
-        """Note that this node has the address, on this interface."""
+        """Record that this node has the address, on this interface."""
         self.vacate(entry)
         entry.interface = interface
         entry.pnn = self._pnn
@@ -197,7 +199,7 @@ class AddressTable:
         self.changes += 1
 
     def vacate(self, entry: Entry) -> None:
-        """Note that this node no longer has the address."""
+        """Record that this node no longer has the address."""
         if entry.interface:
             self.interfaces[entry.interface].references -= 1
         entry.interface = ""
@@ -209,7 +211,7 @@ class AddressTable:
         self.changes += 1
 
     def place(self, entry: Entry, pnn: int) -> None:
-        """Note that another node has the address, or no node (`NOBODY`)."""
+        """Record that another node has the address, or no node (`NOBODY`)."""
         entry.pnn = pnn
         self.changes += 1
 
@@ -251,7 +253,7 @@ class AddressTable:
     # -- interfaces -----------------------------------------------------------------------------------
 
     def see(self, seen: HostSeen) -> list[str]:
-        """Note the state of the host's interfaces. Returns a text for each change."""
+        """Record the state of the host's interfaces. Returns a text for each change."""
         self._links = {link.name: link.is_up for link in seen.links}
         if self._moves_addresses:
             self._fixed = {SockAddr.of(each.address).host for each in seen.addresses} - self.entries.keys()

@@ -54,18 +54,18 @@ class _Decision:
 
 
 class Run:
-    """One run, and what it has found out.
+    """One takeover run and its results.
 
     Args:
-        may_go_on: Asked between the steps. If it returns False, for instance because this node no longer
+        may_continue: Called between the steps. If it returns False, for instance because this node no longer
             leads, the run stops and no node is told to take an address.
-        take_up: Called before each survey. It marks all requests so far as served by this run, and returns
-            the nodes to rebalance.
-        has_news: Returns True if a run was requested after the last `take_up`.
-        reasons: Knows the owners of addresses, and is told the plan.
+        consume_requests: Called before each survey. It marks all requests so far as served by this run, and
+            returns the nodes to rebalance.
+        has_new_requests: Returns True if a run was requested after the last `consume_requests`.
+        reasons: Knows the owners of addresses, and records the plan.
         comparison: Says which nodes are better than an unhealthy one.
         homes: Reads the home nodes of addresses.
-        only_looks: Move addresses only if no node has one that could be served, or if several nodes have it.
+        verify_only: Move addresses only if one is unserved, or is on several nodes.
     """
 
     def __init__(
@@ -94,19 +94,19 @@ class Run:
         self._only_looks = only_looks
         self._until_s = state.now_s + 3 * max(state.tunables.takeover_timeout, 1)
         self._told: list[tuple[int, Control, Promise[Reply]]] = []
-        #: The first error of each node that did not do its part.
+        #: The first error of each node that failed.
         self.failures: dict[int, str] = {}
-        #: Nodes that refused single addresses, or whose scripts failed for them. They get no ban credits.
+        #: Nodes that refused individual addresses, or whose scripts failed for them. They get no ban credits.
         self._choosy: set[int] = set()
         self._slicer = Slicer(runner)
         self.was_stopped = False
         #: A node did not say which addresses it has, so none may move.
         self.is_blind = False
-        #: `only_looks` was set, and every address was where it should be.
+        #: `verify_only` was set, and every address was where it should be.
         self.is_needless = False
         #: The plan moves at least one address.
         self.has_moves = False
-        #: Suspended nodes that have addresses. These stay: the node goes on with them, or drops them itself.
+        #: Suspended nodes that have addresses. These stay: the node resumes with them, or drops them itself.
         self.suspended: set[int] = set()
 
     # -- the run --------------------------------------------------------------------------------------
@@ -114,7 +114,7 @@ class Run:
     async def move(self) -> None:
         """Plan, and have every address moved to its node.
 
-        Nodes that do not do their part are in `failures`.
+        Nodes that fail are in `failures`.
         """
         decision = await self._decide()
         if decision is None:
@@ -184,7 +184,7 @@ class Run:
         return survey.limited(targets | {each.ip: frozenset() for each in survey.leaving(self.suspended)})
 
     async def _order(self, transfers: Iterable[Transfer], says: dict[int, dict[str, int]]) -> None:
-        """Send the orders for all addresses side by side. The daemon can do other work between batches."""
+        """Send the requests for all addresses concurrently. The daemon can do other work between batches."""
         batches = []
         for batch in _batches(transfers, says):
             if not self._goes_on():
@@ -197,7 +197,7 @@ class Run:
             await each
 
     async def tell(self) -> None:
-        """Tell the scripts and programs of every node that the run is over (IPREALLOCATED)."""
+        """Tell the scripts and clients of every node that the run is over (IPREALLOCATED)."""
         nodes = self._state.connected()
         replies = [(pnn, self._call(pnn, Control.IPREALLOCATED)) for pnn in nodes]
         for pnn, promise in replies:
@@ -285,7 +285,7 @@ class Run:
         """Tell all nodes that addresses are about to move, and wait until they are ready.
 
         With `scripts first` they run their event scripts before they answer. Remote nodes are waited for
-        only if they are concerned.
+        only if they are involved.
         """
         replies = [(pnn, self._call(pnn, Control.START_IPREALLOCATE)) for pnn in nodes]
         for pnn, promise in replies:
@@ -309,13 +309,13 @@ class Run:
         reply = await self._call(transfer.taker, Control.TAKEOVER_IP, order)
         self._note(transfer.taker, Control.TAKEOVER_IP, reply)
 
-    # -- in detail ----------------------------------------------------------------------------------------
+    # -- helpers ------------------------------------------------------------------------------------------
 
     def _call(self, pnn: int, opcode: Control, data: bytes = b"", *, flags: int = 0) -> Promise[Reply]:
-        # All steps of the run share one time limit.
+        # All steps of the run share one timeout.
         left_s = max(self._until_s - self._state.now_s, 0.1)
         promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=left_s)
-        # The limit holds for this node's own scripts, too.
+        # The timeout applies to this node's own scripts, too.
         return self._runner.limit(promise, left_s, Reply(-1, b"", TIMED_OUT))
 
     def _goes_on(self) -> bool:
@@ -338,7 +338,8 @@ class Run:
     def culprit(self) -> int | None:
         """The node that made the run fail and gets ban credits for it, or None.
 
-        A node that only refused single addresses is not blamed: a ban would also end the addresses it serves.
+        A node that only refused individual addresses is not blamed: a ban would also drop the addresses it
+        serves.
         """
         if self.was_stopped or self._state.is_recovering:
             return None

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""When takeover runs happen: requests for them, pauses, and repetitions of failed runs.
+"""When takeover runs happen: requests for them, pauses, and retries of failed runs.
 
 The leader makes a run after every recovery, and at once when a node's flags change. No other node takes the
 addresses of an unreachable node while that node could still serve them. If it took part in recoveries, the
@@ -32,7 +32,7 @@ from ctdbpy.wire.structures import SrvidMessage
 #: The answer to a request if the run failed: -EAGAIN.
 _AGAIN: Final = -11
 _FAILED: Final = I32.pack(_AGAIN)
-#: Most requests that wait for an answer. Further ones are ignored: nodes and tools ask again.
+#: Maximum number of requests that wait for an answer. Further ones are ignored: nodes and tools ask again.
 REQUESTS_MAX: Final = 1000
 #: A node that does not lead forgets a request after this time. By then an election and its recovery are over.
 REQUEST_KEPT_S: Final = 3.0
@@ -42,8 +42,8 @@ SOFTLY_DISABLED_S: Final = 1.0
 #: If a recovery stops a run, another run follows that recovery. If anything else stops it, another run
 #: follows after this time.
 STOPPED_AGAIN_S: Final = 0.1
-#: A failed run is repeated after RecoverInterval. After this many failures in a row the wait doubles each
-#: time, up to AGAIN_MAX_S times RecoverInterval.
+#: A failed run is retried after RecoverInterval. After this many failures in a row the wait doubles each
+#: time, up to BACKOFF_FACTOR_MAX times RecoverInterval.
 PROMPT_RUNS: Final = 5
 AGAIN_MAX_S: Final = 30.0
 #: A node that shuts down repeats its request for a takeover run at this interval.
@@ -63,9 +63,9 @@ class Takeovers:
 
     Args:
         blame: Gives ban credits to a node that makes a run fail.
-        reasons: Knows the owners of addresses, and is told the plan of each run of this node.
+        reasons: Knows the owners of addresses, and records the plan of each run of this node.
         homes: Reads the home nodes of addresses.
-        can_ask: True if a node knows CHECK_HEALTH and GET_FALLBACK_IPS.
+        supports_check: True if a node knows CHECK_HEALTH and GET_FALLBACK_IPS.
     """
 
     def __init__(
@@ -121,7 +121,7 @@ class Takeovers:
             self.wanted = True
 
     def want(self) -> None:
-        """Request a run at once, for addresses may not be where they should be."""
+        """Request a run at once, because addresses may be misplaced."""
         self._retry_s = None
         self.wanted = True
 
@@ -150,9 +150,9 @@ class Takeovers:
     async def hand_over(self) -> None:
         """After this node has dropped its addresses to shut down, wait until other nodes serve them.
 
-        Gives up after `shutdown failover timeout`. Once they do, this node goes on for `shutdown extra
-        timeout`, as clients claim the files that they had open at their new node, which needs the records of
-        this one.
+        Gives up after `shutdown failover timeout`. After the failover, this node keeps running for `shutdown
+        extra timeout`, because clients reclaim their open files on the new node, which needs this node's
+        records.
         """
         state = self._state
         until_s = state.now_s + state.config.shutdown_wait_s
@@ -180,11 +180,11 @@ class Takeovers:
 
     @property
     def deadline_s(self) -> float | None:
-        """When `wake` is due: to enable runs, to repeat a failed one, or because a node's last lease ends."""
+        """When `wake` is due: to enable runs, to retry a failed one, or because a node's last lease ends."""
         return earliest(self._allowed_s, self._retry_s, self._hold_s)
 
     def wake(self, now_s: float) -> None:
-        """Enable runs again, and repeat a failed one, if it is time."""
+        """Enable runs again, and retry a failed one, if it is time."""
         self._allow_again()
         if self._hold_s is not None and now_s >= self._hold_s:
             self._hold_s = None
@@ -195,14 +195,14 @@ class Takeovers:
     def _allow_again(self) -> None:
         """Clear the pause completely once it is over.
 
-        The run resets `wanted`, and a remaining time limit would then stop the run itself.
+        The run resets `is_scheduled`, and a remaining timeout would then stop the run itself.
         """
         if self._allowed_s is not None and self._state.now_s >= self._allowed_s:
             self._disabled_until_s = None
             self._has_to_look = True
 
     def settle(self) -> None:
-        """As leader, start a run if one is wanted and allowed. On other nodes, forget old requests."""
+        """As leader, start a run if one is scheduled and allowed. On other nodes, forget old requests."""
         state = self._state
         if not state.is_leader:
             self._lead_no_more()
@@ -250,7 +250,7 @@ class Takeovers:
             self.want()
 
     def _may_run(self) -> bool:
-        """True if this node leads, runs are enabled, and the last recovery's map fits the active nodes."""
+        """True if this node leads, runs are enabled, and the last recovery's map matches the active nodes."""
         state = self._state
         if not state.is_leader or state.is_recovering:
             return False
@@ -342,7 +342,7 @@ class Takeovers:
         self._answer(requests, _AGAIN if run.failures else state.pnn)
 
     def _again_s(self) -> float:
-        """Seconds until a failed run is repeated: longer after many failures in a row."""
+        """Seconds until a failed run is retried: longer after many failures in a row."""
         patient_s = min(2.0 ** max(self._failed_runs - PROMPT_RUNS, 0), AGAIN_MAX_S)
         return max(self._state.tunables.recover_interval, 1) * patient_s
 

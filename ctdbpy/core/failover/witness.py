@@ -38,12 +38,15 @@ class _Listener:
     deadline_s: float | None = None
     #: The nodes that the handler has yet to ask. None until it has begun.
     unasked: set[int] | None = None
-    #: The last request that was taken for the handler's.
+    #: The last request that was attributed to the handler.
     last: ReqControl | None = None
 
 
 class Witness:
-    """Tells local programs of takeover runs. Runs that end while a message is handled share the next one."""
+    """Notifies local clients of takeover runs.
+
+    Runs that end while a message is handled share the next one.
+    """
 
     def __init__(self, state: State, runner: Runner, routing: Routing) -> None:
         self._state = state
@@ -55,13 +58,14 @@ class Witness:
         self._is_due = False
 
     def announce(self) -> None:
-        """Send IPREALLOCATED to all local programs, as soon as that is safe."""
+        """Send IPREALLOCATED to all local clients, as soon as that is safe."""
         state = self._state
         self._is_due = bool(self._listeners)
         if self._is_due:
             return
         for client_id in sorted(self._silent.intersection(state.clients)):
-            # Two unread messages would make it hang. Now it ends, and its clients register again.
+            # Two unread messages would make it hang. Once disconnected it exits, and its clients register
+            # again.
             state.emit(DropClient(client_id, f"{_PROGRAM} has not reacted to the last takeover run"))
         self._silent.clear()
         self._add_listeners()

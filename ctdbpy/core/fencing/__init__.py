@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Fencing: a lost node's power is taken before the cluster continues without that node."""
+"""Fencing: a lost node is powered off before the cluster continues without that node."""

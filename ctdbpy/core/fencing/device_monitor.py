@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Asks all fence devices regularly whether they work, so that one that would fail is known early.
+"""Probes all fence devices periodically, to find a broken one before it is needed.
 
-Each node that may lead asks for itself, because any of them may have to fence next.
+Each node that may lead runs its own probes, because any of them may have to fence next.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from ctdbpy.wire.constants import Capability, NodeFlag
 from ctdbpy.wire.extensions import reason_text
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
 
-#: Devices are asked again after this time.
+#: Time between two probes of a device.
 INTERVAL_S: Final = 3600.0
-#: If a device has failed, it is asked again sooner: the administrator may be repairing it.
+#: If a device has failed, it is probed again sooner: the administrator may be repairing it.
 AGAIN_S: Final = 300.0
 
 
@@ -36,7 +36,7 @@ class FenceChecks:
         self._again: Promise[None] | None = None
 
     def begin(self) -> None:
-        """Ask all devices now, and then regularly. Call it again when the devices may have changed."""
+        """Probe all devices now, and then regularly. Call it again when the devices may have changed."""
         if self._again is not None:
             self._again.resolve(None)
         elif self._state.fences:
@@ -44,7 +44,7 @@ class FenceChecks:
             self._runner.spawn("check fence devices", self._regularly())
 
     def seen(self, checked: FenceChecked) -> None:
-        """The devices of a node have answered."""
+        """Handle the result of a probe."""
         self._pending.resolve(checked.check_id, checked)
 
     def states(self) -> FenceStates:
@@ -56,16 +56,16 @@ class FenceChecks:
         )
 
     def titles(self, pnn: int) -> list[str]:
-        """The devices of a node, as far as they have been asked."""
+        """The names of a node's devices that have been probed."""
         return [each.device for each in self._found.get(pnn, FenceStates()).entries]
 
     async def check(self, pnn: int) -> FenceStates:
-        """Ask the devices of a node. If that is under way, wait for its end."""
+        """Probe the devices of a node. If that is in progress, wait for its end."""
         if (running := self._running.get(pnn)) is None:
             running = self._running[pnn] = self._runner.spawn(f"check devices of {pnn}", self._check(pnn))
         return await running
 
-    # -- in detail --------------------------------------------------------------------------------------
+    # -- helpers ----------------------------------------------------------------------------------------
 
     async def _regularly(self) -> None:
         state = self._state
@@ -115,7 +115,7 @@ def _milliseconds(seconds: float) -> int:
 
 
 def _trouble(pnn: int, devices: Sequence[FenceState]) -> str:
-    """What an administrator has to mend, "" if all devices work."""
+    """The warning for the administrator, "" if all devices work."""
     bad = [each for each in devices if each.error]
     if not bad:
         return ""

@@ -2,10 +2,11 @@
 """The disk heartbeat of one node: what it writes, and what it learns from the blocks of the others.
 
 Each node writes its block every two seconds, and reads all others more often. So a node whose network is cut
-can still say that it runs, and that it has given up its records and addresses.
+can still report that it is alive, and that it has self-fenced: frozen its databases and stopped serving
+addresses.
 
-The leader asks a lost node to give them up, and gives its request a number. Its answer repeats the number. An
-answer in its block from before, or one that a slow disk writes late, has another number and proves nothing.
+The leader asks a lost node to self-fence with a numbered request. The answer repeats the number. An old
+answer, or one that a slow disk writes late, has another number and proves nothing.
 
 Source: docs/decisions/016.
 """
@@ -19,15 +20,15 @@ from typing import Final
 from ctdbpy.core.inputs import DiskSight, DiskState
 from ctdbpy.wire.disk_slots import GivenUp, GiveUp, Slot, SlotFlag
 
-#: A node writes its block this often, as OCFS2's nodes do. It writes at once if it has something to tell.
+#: A node writes its block this often, as OCFS2's nodes do. It writes at once if the content changes.
 WRITE_S: Final = 2.0
 READ_S: Final = 0.5
 #: A block that has not changed for this time belongs to a node that is off, hangs, or has lost the disk.
 QUIET_S: Final = 5.0
-#: If a node that has no lease is asked to give up, and its daemon does not within this time, the daemon is
-#: ended.
+#: If a node that has no lease is asked to self-fence, and its daemon does not within this time, the daemon is
+#: killed.
 GIVE_UP_S: Final = 3.0
-#: An answer of the disk that takes longer is worth a warning.
+#: Disk I/O that takes longer causes a warning.
 SLOW_S: Final = 6.0
 
 
@@ -37,7 +38,7 @@ def limit_s(threshold: int) -> float:
 
 
 def judge(silent_s: float, threshold: int) -> DiskState:
-    """The state of a node's own way to the disk, which has last worked `silent_s` ago."""
+    """The state of a node's own path to the disk, which has last worked `silent_s` ago."""
     if silent_s >= limit_s(threshold):
         return DiskState.LOST
     return DiskState.SLOW if silent_s >= SLOW_S else DiskState.WORKS
@@ -45,7 +46,7 @@ def judge(silent_s: float, threshold: int) -> DiskState:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """The disk says something new about another node."""
+    """Another node's state on the disk has changed."""
 
     pnn: int
     sight: DiskSight
@@ -53,7 +54,7 @@ class Seen:
 
 @dataclass(frozen=True, slots=True)
 class Confirmed:
-    """A node has given up its records and addresses, as request `number` asked."""
+    """A node has self-fenced, as request `number` asked."""
 
     number: int
 
@@ -65,7 +66,7 @@ class Rival:
 
 @dataclass(frozen=True, slots=True)
 class EndDaemon:
-    """Others have asked this node to give up, and its daemon does not."""
+    """Others have asked this node to self-fence, and its daemon does not."""
 
 
 Event = Seen | Confirmed | Rival | EndDaemon
@@ -81,7 +82,7 @@ class _Peer:
 
 
 class DiskBeats:
-    """Call `read` with all blocks every READ_S, then write what `to_write` returns."""
+    """Call `read` with all blocks every READ_INTERVAL_S, then write what `to_write` returns."""
 
     def __init__(self, pnn: int, boot: int) -> None:
         self._pnn = pnn
@@ -91,24 +92,24 @@ class DiskBeats:
         self._written: Slot | None = None
         self._written_s = 0.0
         self._peers: dict[int, _Peer] = {}
-        #: By number: the node that was asked to give up.
+        #: By number: the node that was asked to self-fence.
         self._requests: dict[int, int] = {}
-        #: Since when others ask this node, and it has not given up.
+        #: Since when others ask this node, and it has not self-fenced.
         self._asked_s: float | None = None
         self._has_rival = False
 
     # -- what the daemon says ---------------------------------------------------------------------------
 
     def tell(self, *, still: bool) -> None:
-        """The node has given up its records and addresses, or may have some from now on."""
+        """Publish whether this node is quiesced, that is, serves no records or addresses."""
         self._flags = SlotFlag.STILL if still else SlotFlag(0)
 
     def end(self) -> None:
-        """The daemon has ended."""
+        """The daemon has exited."""
         self._flags |= SlotFlag.GONE
 
     def ask(self, number: int, pnn: int) -> None:
-        """Ask a node to give up. `Confirmed` follows if it does."""
+        """Ask a node to self-fence. `SelfFenceConfirmed` follows if it does."""
         self._requests[number] = pnn
 
     def drop(self, number: int) -> None:
@@ -118,7 +119,7 @@ class DiskBeats:
     # -- the disk -----------------------------------------------------------------------------------------
 
     def read(self, now_s: float, slots: Sequence[Slot | None], *, has_lease: bool) -> list[Event]:
-        """Look at the blocks of all nodes, by number. None: it is empty, or cannot be read.
+        """Process the blocks of all nodes, indexed by pnn. None: it is empty, or cannot be read.
 
         has_lease: this node may serve.
         """
@@ -155,11 +156,11 @@ class DiskBeats:
         return self._written
 
     def sight(self, pnn: int) -> DiskSight:
-        """What the disk says about another node."""
+        """Another node's state according to the disk."""
         peer = self._peers.get(pnn)
         return peer.sight if peer is not None else DiskSight.UNKNOWN
 
-    # -- in detail ----------------------------------------------------------------------------------------
+    # -- helpers ------------------------------------------------------------------------------------------
 
     def _answers(self) -> list[GivenUp]:
         if not self._flags:
@@ -172,7 +173,10 @@ class DiskBeats:
         ]
 
     def _is_asked(self, now_s: float) -> bool:
-        """True if a node that still writes asks this one to give up. A dead one may have left its request."""
+        """True if a node that still writes asks this one to self-fence.
+
+        A dead one may have left its request.
+        """
         return any(
             request.target == self._pnn
             for peer in self._peers.values()
@@ -182,7 +186,7 @@ class DiskBeats:
 
     def _look_at_own(self, slot: Slot | None) -> list[Event]:
         is_foreign = slot is not None and self._written is not None and slot.boot != self._boot
-        # The first time, this may be what the process before this one has left.
+        # The first time, this may be a leftover of the previous process.
         has_rival, self._has_rival = self._has_rival, is_foreign
         return [Rival()] if is_foreign and has_rival else []
 

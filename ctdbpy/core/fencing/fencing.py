@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The leader has lost nodes fenced before the cluster continues without them.
+"""The leader fences lost nodes before the cluster continues without them.
 
-A node without a lease serves no clients. But if its host was paused, the programs there resume where they
+A node without a lease serves no clients. But if its host was paused, its processes resume where they
 stopped. One of them could then overwrite what its client has meanwhile written again through another node.
 
-So an administrator can configure fence devices, which take the power from a node. The leader uses them for
+So an administrator can configure fence devices, which power a node off (STONITH). The leader uses them for
 each lost node, one after the other, and recovers without that node when one of them reports that the node is
-off. A node with a watchdog is also known to be off when enough time has passed (`watchdogs`). A node that
-other nodes still hear first gets the chance to give up (`third_nodes`).
+off. A node with a watchdog is also known to be off when enough time has passed (`watchdogs`). A node whose
+heartbeats still reach other nodes first gets the chance to self-fence (`indirect_isolation`).
 
 Source: docs/decisions/010.
 """
@@ -28,14 +28,14 @@ from ctdbpy.core.state import State
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.fences import WAITS_FOR_FENCING, LeftOut
 
-#: If all devices of a node have failed, they are tried again after this time.
+#: If all devices of a node have failed, they are retried after this time.
 RETRY_S: Final = 2.0
-#: A node that a device has switched off must be silent this long after `State.silence_s`.
+#: The heartbeats of a powered-off node must stop within this long after `State.silence_s`.
 DOUBT_S: Final = 0.2
-#: A node that other nodes still hear has this long after `State.silence_s` to give up. Then it is fenced.
+#: A node that other nodes still reach has this long after `State.silence_s` to self-fence. Then it is fenced.
 GIVE_UP_S: Final = 2.0
 _LOOK_S: Final = 0.05
-#: In these states a lost node can no longer write: its databases are frozen, or its daemon has ended.
+#: In these states a lost node can no longer write: its databases are frozen, or its daemon has exited.
 _HARMLESS: Final = (PeerState.STILL, PeerState.GONE)
 #: In these states its heartbeats arrive, so it has power.
 _HEARD: Final = (PeerState.LIVE, PeerState.STALLED)
@@ -47,7 +47,7 @@ _Loss = tuple[int, float | None]
 
 
 def is_unaccounted(state: State, pnn: int) -> bool:
-    """True if this other node has no link, and has not said that it has stopped."""
+    """True if this other node has no link, and has not reported that it has stopped."""
     node = state.peer(pnn)
     if pnn == state.pnn or node is None or node.flags & NodeFlag.DELETED or node.is_connected:
         return False
@@ -67,15 +67,15 @@ class Fencing:
         self._checks = checks
         #: By pnn: the loss for which devices have failed, and by attempt the last error of each.
         self._errors: dict[int, tuple[_Loss, dict[int, str]]] = {}
-        #: The nodes whose fencing is reported as a trouble.
+        #: The nodes whose fencing is reported as a warning.
         self._reported: set[int] = set()
-        #: By pnn: the loss for which the node has had its time to give up.
+        #: By pnn: the loss for which the node has had its time to self-fence.
         self._asked: dict[int, _Loss] = {}
         #: By pnn: the loss after which the node was fenced.
         self._fenced: dict[int, _Loss] = {}
         #: By pnn: the loss for which a device is in use.
         self._running: dict[int, _Loss] = {}
-        #: Nodes that are being fenced although that is not needed any more. They were told to stop.
+        #: Nodes whose fence action is no longer needed, and has been cancelled.
         self._stopped: set[int] = set()
         #: By pnn: the loss for which a device has failed, when to use the next one, and its number.
         self._again: dict[int, tuple[_Loss, float, int]] = {}
@@ -100,9 +100,9 @@ class Fencing:
         return lost
 
     async def let_give_up(self, lost: tuple[int, ...]) -> None:
-        """Spare those of these nodes that other nodes still hear, if they give up soon. Call before `fence`.
+        """Give lost nodes that other nodes still reach the time to self-fence. Call before `fence`.
 
-        For nodes that no other node hears, this takes one round trip each.
+        For nodes that no other node reaches, this takes one round trip each.
         """
         state = self._state
         until_s = state.now_s + state.silence_s + GIVE_UP_S
@@ -133,7 +133,7 @@ class Fencing:
             await self._runner.limit(self._change, wait_s, None)
 
     def done(self, fenced: Fenced) -> None:
-        """A fence device has been used for a node."""
+        """Handle the result of a fence action."""
         if fenced.error or fenced.keeps_running or not self._is_heard(fenced.pnn):
             self._end(fenced)
         else:
@@ -145,19 +145,19 @@ class Fencing:
             return f"node {pnn} is connected: it runs"
         if pnn not in self._waited_for:
             return f"nothing waits for node {pnn} to be fenced"
-        self._count(pnn, f"taken for fenced: {who}")
+        self._count(pnn, f"considered fenced: {who}")
         self._change.resolve(None)
         return ""
 
     def settle(self) -> None:
-        """Give up fencing that is no longer needed; wake `fence` when a node has changed."""
+        """Cancel fencing that is no longer needed; wake `fence` when a node has changed."""
         if not (self._running or self._fenced or self._again or self._waited_for or self._reported):
             return
         is_out = not self._state.is_leader
         if is_out:
             self._forget()
         for pnn in self._running.keys() - self._stopped:
-            # Otherwise a slow device could switch off a node that serves again.
+            # Otherwise a slow device could power off a node that serves again.
             if is_out or self._state.peer(pnn) is None or self._is_here(pnn):
                 self._stopped.add(pnn)
                 self._state.emit(StopFence(pnn))
@@ -167,7 +167,7 @@ class Fencing:
                 self._change.resolve(None)
         self._report()
 
-    # -- in detail ----------------------------------------------------------------------------------
+    # -- helpers ------------------------------------------------------------------------------------
 
     def _report(self) -> None:
         """Tell all nodes what the cluster waits for, so that `ctdbctl status` can name it."""
@@ -186,7 +186,7 @@ class Fencing:
         return f"no result yet from {', '.join(self._checks.titles(pnn)) or 'its fence device'}"
 
     def _forget(self) -> None:
-        # While this node does not lead, another leader may take back a node that this one had fenced, and
+        # While this node does not lead, another leader may readmit a node that this one had fenced, and
         # this node would not notice. So each term as leader begins with no node fenced.
         self._leads += 1
         self._fenced.clear()
@@ -198,15 +198,13 @@ class Fencing:
         return is_unaccounted(self._state, pnn) and self._fenced.get(pnn) != self._loss(pnn)
 
     async def _may_give_up(self, pnn: int, loss: _Loss) -> bool:
-        """Ask the other nodes about a lost one. True if they hear it, and it has not given up yet."""
+        """Ask the other nodes about a lost one. True if they reach it, and it has not self-fenced yet."""
         heard = await self._third_nodes.ask(pnn) if self._is_lost(pnn) else {}
         if not self._is_lost(pnn) or self._loss(pnn) != loss:
             return False
         for teller, answer in heard.items():
             if answer is LeftOut.GIVEN_UP:
-                self._count(
-                    pnn, f"spared: node {teller} hears that it has given up its records and addresses"
-                )
+                self._count(pnn, f"spared: node {teller} reports that it has self-fenced")
                 return False
         return bool(heard)
 
@@ -223,7 +221,7 @@ class Fencing:
         return self._state.hearing.peers.get(pnn) in _HEARD
 
     def _loss(self, pnn: int) -> _Loss:
-        """Identifies the present loss. It changes when the node reconnects, or when another node may lead."""
+        """Identifies the current loss. It changes when the node reconnects, or when another node may lead."""
         return self._leads, self._state.hearing.link_broken_since_s.get(pnn)
 
     def _flags_now(self) -> tuple[NodeFlag, ...]:

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A node that only the leader has lost gives up, and a third node tells the leader so.
+"""Makes a node self-fence that only the leader cannot reach. A third node confirms it to the leader.
 
 If one link is cut, the node at its other end is healthy and still has a majority. It keeps its public
-addresses and feeds its watchdog, so the leader could only switch it off, or wait for ever. Instead the leader
-has the other nodes stop confirming its heartbeats. The node then gives up its addresses, and says so in its
-heartbeats, which the other nodes still hear.
+addresses and feeds its watchdog, so the leader could only power it off, or wait for ever. Instead the leader
+has the other nodes stop confirming its heartbeats. The node then stops serving its addresses, and reports
+that in its heartbeats, which the other nodes still receive.
 
 Source: docs/decisions/010.
 """
@@ -32,7 +32,7 @@ class ThirdNodes:
         self._routing = routing
 
     async def ask(self, lost: int) -> dict[int, LeftOut]:
-        """Have the main site leave out a lost node. Returns by pnn the answers of those that hear it."""
+        """Have the main site isolate a lost node. Returns by pnn the replies of the nodes that reach it."""
         asked = {
             pnn: self._routing.call(pnn, Control.LEAVE_OUT, U32.pack(lost), timeout_s=ANSWER_S)
             for pnn in self._state.connected()
@@ -40,7 +40,7 @@ class ThirdNodes:
         }
         heard = {}
         for pnn, answer in asked.items():
-            # An older release refuses the control, which counts as not hearing the node.
+            # An older release refuses the control, which counts as not reaching the node.
             status = (await answer).status
             if status in (LeftOut.HEARD, LeftOut.GIVEN_UP):
                 heard[pnn] = LeftOut(status)

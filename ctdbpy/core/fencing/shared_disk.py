@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the disk heartbeat tells: whether a lost node is dead or cut off, and whether this node has its disk.
+"""Evaluates the disk heartbeat: whether a lost node is dead or partitioned, and this node's disk path.
 
 A node that alone has lost the shared disk cannot serve files from it, so it gives its addresses to others. If
-all have lost it, no other node could serve them better, and none does.
+all have lost it, no other node could serve them better, so no address moves.
 
 Source: docs/decisions/016.
 """
@@ -17,7 +17,7 @@ from ctdbpy.core.state import State
 from ctdbpy.wire.constants import NodeFlag
 
 _KIND: Final = "disk"
-#: A node that loses its lease gives up at once, a little before the others declare it silent.
+#: A node that loses its lease self-fences at once, a little before the others declare it silent.
 JUST_S: Final = 3.0
 #: A node that has stopped writing counts as silent within this time. So any other node still writes.
 SURE_S: Final = 7.0
@@ -33,20 +33,20 @@ _WORDS: Final = {
 
 
 class SharedDisk:
-    """Keeps `state.disk`, and explains by it why nodes cannot be reached."""
+    """Keeps `state.disk`, and uses it to explain why nodes cannot be reached."""
 
     def __init__(self, state: State) -> None:
         self._state = state
-        #: By pnn: the sight that is given as the reason for its state.
+        #: By pnn: the disk state that was last reported as the reason for its flags.
         self._given: dict[int, DiskSight] = {}
-        #: By pnn: since when its sight has been the same.
+        #: By pnn: since when its disk state has been the same.
         self._seen_s: dict[int, float] = {}
         #: What is wrong with the disk, "" if nothing is.
         self._text = ""
         self._is_reported = True
 
     def changed(self, changed: DiskChanged) -> None:
-        """This node's way to the disk has changed."""
+        """This node's path to the disk has changed."""
         state = self._state
         before, state.disk.state = state.disk.state, changed.state
         if changed.state is DiskState.WORKS and before in (DiskState.SLOW, DiskState.LOST):
@@ -55,7 +55,7 @@ class SharedDisk:
         self._is_reported = False
 
     def seen(self, seen: DiskSeen) -> None:
-        """Another node writes something else than before."""
+        """Another node's state on the disk has changed."""
         self._state.disk.peers[seen.pnn] = seen.sight
         self._seen_s[seen.pnn] = self._state.now_s
 
@@ -74,7 +74,7 @@ class SharedDisk:
         for pnn, sight in disk.peers.items():
             self._explain(pnn, sight)
 
-    # -- in detail ------------------------------------------------------------------------------------
+    # -- helpers --------------------------------------------------------------------------------------
 
     def _others_have_it(self) -> bool:
         state = self._state
@@ -89,7 +89,7 @@ class SharedDisk:
             text += (
                 "; its addresses go to other nodes"
                 if disk.lost
-                else "; no other node reaches it, so all go on"
+                else "; no other node reaches it, so all keep serving"
             )
         if text:
             self._state.log(LogLevel.WARNING, text)

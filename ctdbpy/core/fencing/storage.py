@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Has the cluster file system release lost nodes, and keeps a released node from serving on a dead mount.
+"""Releases (evicts) lost nodes from the cluster file system; keeps such a node from serving a dead mount.
 
-The leader decides, when all members have taken a map without the node: it has a quorum then, and the node's
-lease has ended. A driver whose release also stops the node's writes is a fence device, too (`fencing`).
+The leader decides, when all members have installed a map without the node: it has a quorum then, and the
+node's lease has ended. A driver whose release also stops the node's writes is a fence device, too
+(`fencing`).
 
 A release frees the locks of the lost node's NFS clients. So all members first get the time to begin a grace
 period, in which no other client gets these locks (START_RELEASE).
@@ -29,7 +30,7 @@ from ctdbpy.wire.srvids import SRVID_RELEASE_NODE
 #: The mounts are probed at this interval, and sooner while this node may have been released.
 INTERVAL_S: Final = 5.0
 RETRY_S: Final = 1.0
-#: A release that the leader has given up may still happen, up to this time after this node's suspension.
+#: A release that the leader has cancelled may still happen, up to this time after this node's suspension.
 DOUBT_S: Final = 10.0
 #: A release is announced again if it has not happened within this time, because grace periods end.
 ANNOUNCED_S: Final = 5.0
@@ -49,7 +50,8 @@ class Storage:
         self._disconnects: Pending[str] = Pending()
         self._profile_changes = 0
         self._doubt_until_s = 0.0
-        #: The mounts that worked at each of the last two probes before the doubt. Other mounts do not count.
+        #: The mounts that worked at each of the last two probes before a release was suspected. Other mounts
+        #: do not count.
         self._worked: tuple[set[str], set[str]] = (set(), set())
         self._probe: Promise[StorageProbed] = Promise()
         #: Done if this node was left out since the last probe began.
@@ -62,7 +64,7 @@ class Storage:
             self._runner.spawn("probe the storage", self._probe_regularly())
 
     def settle(self) -> None:
-        """Note a suspension; and the addresses of other nodes, because a profile is dropped with its link."""
+        """Track suspensions. Save the peers' storage addresses, since a profile is dropped with its link."""
         state = self._state
         if state.lease.suspended:
             self._doubt_until_s = state.now_s + DOUBT_S
@@ -82,11 +84,11 @@ class Storage:
     # -- other nodes --------------------------------------------------------------------------------
 
     async def release_lost(self, members: Collection[int]) -> None:
-        """As leader, when these nodes have taken the new map. It does not wait for the file system."""
+        """As leader, start the release of lost nodes once `members` have the new map. Does not wait."""
         state = self._state
         if not (state.config.has_storage_driver and state.policy.uses_leases):
             return
-        # A node that others hear gives up by itself, and can still answer the file system.
+        # A node that others still reach self-fences, and can still answer the file system.
         serving = sorted(state.membership.may_serve)
         lost = [pnn for pnn in serving if self._is_lost(pnn) and not await self._third_nodes.ask(pnn)]
         await self.announce(lost)
@@ -113,7 +115,7 @@ class Storage:
         self._announced_until_s |= dict.fromkeys(due, state.now_s + ANNOUNCED_S)
 
     async def disconnect(self, pnn: int) -> str:
-        """Let requests go on that wait for the servers of a lost node. Returns the error, or ""."""
+        """Unblock requests that wait for the servers of a lost node. Returns the error, or ""."""
         state = self._state
         if not (state.config.has_storage_driver and state.has_majority and self._is_lost(pnn)):
             return ""
@@ -122,7 +124,7 @@ class Storage:
         return await done
 
     def disconnected(self, disconnected: StorageDisconnected) -> None:
-        """The driver has answered."""
+        """Handle the result of `disconnect`."""
         self._disconnects.resolve(disconnected.request_id, disconnected.error)
 
     def _heard(self, source: int, data: bytes) -> None:
@@ -150,7 +152,7 @@ class Storage:
             self._left_out.resolve(None)
 
     def probed(self, probed: StorageProbed) -> None:
-        """The mounts have answered."""
+        """Handle the result of a probe."""
         self._probe.resolve(probed)
 
     async def _probe_regularly(self) -> None:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """When a lost node is certainly off because its watchdog has reset it.
 
-The guard of a node feeds the watchdog only while a majority confirms that it hears the node, or while the
-node has given up its records and addresses. So a node that a majority has not confirmed for long enough
+A node's guard (its heartbeat process) feeds the watchdog only while a majority confirms its heartbeats, or
+while the node has self-fenced. So a node that a majority has not confirmed for long enough
 either was reset or can do no harm. The leader asks the others for how long they have not confirmed a lost
 node: it may have just become the leader, and its own link to that node says nothing about theirs.
 
@@ -20,7 +20,7 @@ from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.fences import UNKNOWN_WATCHDOG, Silence, Silences
 
-#: A watchdog's clock may be slower than ours by this part, and a kernel takes a moment to reset.
+#: A watchdog's clock may be slower than ours by this factor, and a kernel takes a moment to reset.
 SLOWER: Final = 1.05
 RESET_S: Final = 0.5
 #: How long the others have to answer. One that does not is asked again.
@@ -28,16 +28,16 @@ ANSWER_S: Final = 0.5
 
 
 class Watchdogs:
-    """Knows which nodes have a watchdog, and finds out when it has certainly acted."""
+    """Knows which nodes have a watchdog, and finds out when it has certainly fired."""
 
     def __init__(self, state: State, routing: Routing) -> None:
         self._state = state
         self._routing = routing
-        #: By pnn: the time of the watchdog that the node had when its link broke, 0 if it had none.
+        #: By pnn: the timeout of the watchdog that the node had when its link broke, 0 if it had none.
         self._known_ms: dict[int, int] = {}
 
     def link_down(self, pnn: int) -> None:
-        """Remember what the node has said about itself. Call this before its profile is dropped."""
+        """Remember the node's watchdog timeout. Call this before its profile is dropped."""
         node = self._state.peer(pnn)
         if pnn != self._state.pnn and node is not None and node.is_connected:
             profile = self._state.profiles.get(pnn)
@@ -81,7 +81,7 @@ class Watchdogs:
         about = {
             teller: entry for teller, found in told.items() for entry in found.entries if entry.pnn == pnn
         }
-        # The node that was linked with it last knows its present watchdog.
+        # The node that was linked with it last knows its current watchdog.
         known = [entry for entry in about.values() if entry.watchdog_ms != UNKNOWN_WATCHDOG]
         watchdog_ms = min(known, key=lambda entry: entry.since_ms).watchdog_ms if known else 0
         if not watchdog_ms:

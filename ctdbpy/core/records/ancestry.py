@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Compares copies of a persistent or replicated database by their histories, and chooses one.
 
-This module only calculates. `histories` keeps a node's histories, `leader.sources` asks the nodes for theirs.
+An *epoch* is the time between two recoveries, restores or wipes of a database. `histories` keeps a node's
+histories, `recovery.sources` asks the nodes for theirs.
 
 Source: docs/decisions/024.
 """
@@ -21,13 +22,13 @@ EPOCHS_MAX: Final = 128
 
 
 class Relation(Enum):
-    """What one copy is to another.
+    """How one copy relates to another.
 
     SAME        both have the same acknowledged commits
     ANCESTOR    the other copy has all of them, and more
     DESCENDANT  this copy has all of the other's, and more
     DIVERGED    they have a common past, and each has changed since
-    FOREIGN     they were created apart
+    FOREIGN     they were created independently
     EMPTY       this copy has no record, and not because of a wipe
     UNKNOWN     they differ, and their histories do not say how
     """
@@ -47,7 +48,7 @@ class Relation(Enum):
 
 
 def compare(one: Copy, other: Copy) -> Relation:
-    """What `one` is to `other`."""
+    """How `one` relates to `other`."""
     if is_empty(one):
         return Relation.EMPTY
     if is_empty(other):
@@ -89,7 +90,7 @@ def is_empty(copy: Copy) -> bool:
 
 
 def knows_replacements(copy: Copy, other: Copy) -> bool:
-    """True if `other` was not restored or wiped after the two copies parted."""
+    """True if `other` was not restored or wiped after the two copies forked."""
     fork = _last_common(copy.history, other.history)
     return not any(each.flags & REPLACED for each in _after(other.history, fork))
 
@@ -131,7 +132,7 @@ def continued(copy: Copy, generation: int, content: Content, width: int, flags: 
 
 
 def finished(history: History, content: Content) -> History:
-    """The history of a copy that has this content when its daemon ends."""
+    """The history of a copy that has this content when its daemon exits."""
     if not history.epochs:
         return history
     last = history.epochs[-1]
@@ -140,7 +141,7 @@ def finished(history: History, content: Content) -> History:
 
 
 def _covers(copy: Copy, other: Copy, fork: int) -> bool:
-    """True if `copy` has passed through every acknowledged commit of `other`. fork: `_last_common`."""
+    """True if `copy` has passed through every acknowledged commit of `other`. fork: last common epoch."""
     later = _after(other.history, fork)
     if any(each.flags & REPLACED for each in later):
         return False
@@ -159,7 +160,7 @@ def _covers(copy: Copy, other: Copy, fork: int) -> bool:
 
 
 def _exit(copy: Copy, epoch_id: int) -> Epoch | None:
-    """How the copy has left an epoch, or would leave it now. None if it was never in it."""
+    """The copy's state at the end of an epoch, or now for the current one. None if it lacks the epoch."""
     epochs = copy.history.epochs
     if not epochs or epochs[-1].epoch_id != epoch_id:
         return next((each for each in reversed(epochs) if each.epoch_id == epoch_id), None)
@@ -193,7 +194,7 @@ def _rank(copy: Copy, copies: Mapping[int, Copy]) -> tuple[int, ...]:
     """Orders copies of which none descends from another. The members' copy comes before a joiner's."""
     last = (copy.content.number, len(copy.history.epochs))
     if any(not each.history.epochs and not is_empty(each) for each in copies.values()):
-        # Nothing says what a copy without a history has been through, so the number decides, as upstream.
+        # Without a history, the sequence number decides, as upstream.
         return (not is_empty(copy), copy.is_unbroken, *last)
     kin = sum(each.history.origin == copy.history.origin for each in copies.values())
     served = [each.generation for each in copies.values() if each.has_served]

@@ -27,7 +27,7 @@ class Attaches:
         """Wait until a local client may attach this database. Returns False after DeferredAttachTO.
 
         During a recovery the client waits until the database is rebuilt, and for a new database until the
-        end. But the recovery may be waiting for a record that this client holds. So if a freeze is held up,
+        end. But the recovery may be waiting for a record that this client holds. So if a freeze is blocked,
         a new database is attached at once, and the recovery is restarted in order to include it.
 
         Raises:
@@ -90,11 +90,11 @@ class Attaches:
         return database
 
     def attach_found(self) -> None:
-        """At the start: attach the persistent databases found on disk.
+        """At startup: attach the persistent databases found on disk.
 
         A corrupt one is replaced by an empty one that is marked unhealthy. Clients may not use it until a
         recovery brings the records of another node, or an administrator declares it healthy. A database that
-        cannot be opened at all is left out.
+        cannot be opened at all is skipped.
         """
         state = self._state
         for found in state.config.databases:

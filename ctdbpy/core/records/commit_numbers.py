@@ -17,7 +17,7 @@ from ctdbpy.core.state import Database, State
 from ctdbpy.wire.codecs import U64
 from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader
 
-#: If the record is locked, reading it is tried again at this interval, at most this many times: 5 s together.
+#: If the record is locked, reading it is retried at this interval, at most this many times: 5 s together.
 BUSY_S: Final = 0.02
 _BUSY_TRIES: Final = 250
 #: Of a larger commit only the last records are compared, because the daemon's loop reads them.
@@ -56,7 +56,7 @@ def is_number_taken(state: State, database: Database, buffer: bytes) -> bool:
 
 
 async def read_number(state: State, runner: Runner, database: Database) -> int | None:
-    """This node's present number of a database that is not frozen. None if its record stays locked."""
+    """This node's current number of a database that is not frozen. None if its record stays locked."""
     for _ in range(_BUSY_TRIES):
         if database.db_id not in state.databases:
             return None

@@ -2,7 +2,7 @@
 """Transactions on persistent and replicated databases: each node stores a client's changes.
 
 No commit waits for remote nodes (`remote_commits`). Their clients have the leader commit. So the main site
-has all of a transaction or nothing, whenever the line is cut.
+has all of a transaction or nothing, whenever the WAN link fails.
 
 A client may hold a chain lock while it commits. So commits do not wait for the end of a recovery, only until
 their database is rebuilt (`serving`).
@@ -34,7 +34,7 @@ from ctdbpy.wire.records import RecBuffer
 COMMIT_ENDED_BY_RECOVERY: Final = 2
 ENDED_BY_RECOVERY: Final = "trans3 commit ended by recovery"
 
-#: Status of the answer to COMMIT_HERE if nothing was stored anywhere: the node may try again.
+#: Status of the answer to COMMIT_HERE if nothing was stored anywhere: the node may retry.
 NOT_BEGUN: Final = 3
 #: Stands for the client of a remote node in `Database.committing`.
 _REMOTE_CLIENT: Final = -1
@@ -61,7 +61,7 @@ class Commits:
         serving: Serving,
         commits_early: Callable[[int], bool],
     ) -> None:
-        """commits_early: whether a node stores commits during a recovery. Upstream's daemon does not."""
+        """commits_in_recovery: whether a node stores commits during a recovery. ctdbd does not."""
         self._state = state
         self._runner = runner
         self._routing = routing
@@ -71,7 +71,7 @@ class Commits:
         self._remote = remote
         self._serving = serving
         self._commits_early = commits_early
-        #: On a remote node: commits that wait until it takes part again, or until another commit has ended.
+        #: On a remote node: commits that wait until it is readmitted, or until another commit has ended.
         self._turns: list[tuple[Database, Promise[None]]] = []
 
     async def commit(self, client: Client, database: Database, buffer: bytes) -> Reply:
@@ -100,11 +100,11 @@ class Commits:
         return await self._answer_after_recovery(client, database, buffer)
 
     async def _answer_after_recovery(self, client: Client, database: Database, buffer: bytes) -> Reply:
-        """Answer a commit that has met a recovery, as soon as the answer cannot mislead the client.
+        """Answer a commit that a recovery has interrupted, as soon as the answer cannot mislead the client.
 
-        After any error, the client takes its commit for stored if this node's copy has the commit's number.
-        But if the other nodes went on without this one, they may have given that number to another commit.
-        No answer can say so. The client is disconnected instead.
+        After any error, the client assumes that its commit was stored if this node's copy has the commit's
+        number. But if the other nodes continued without this one, they may have given that number to another
+        commit. No status can express that. The client is disconnected instead.
         """
         state = self._state
         while client.client_id in state.clients and database.db_id in state.databases:
@@ -154,7 +154,7 @@ class Commits:
         return not state.is_recovering
 
     async def _store_on_main_site(self, database: Database, buffer: bytes, client_id: int) -> str:
-        """Returns what went wrong, or ""."""
+        """Send the commit to the nodes of the main site. Returns the first error, or ""."""
         nodes = self._state.storing_nodes()
         database.committing = client_id
         try:
@@ -190,7 +190,7 @@ class Commits:
                     return OK
             finally:
                 database.committing = 0
-        # After an error Samba compares commit numbers, and could take another client's transaction for its
+        # After an error Samba compares commit numbers, and could mistake another client's transaction for its
         # own. So the client must not get an answer.
         text = reply.error or "the commit did not arrive here"
         reason = f"it is not known whether its transaction on {database.name!r} was committed: {text}"

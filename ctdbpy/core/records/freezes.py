@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Frozen databases: freeze, transaction, wipe, pull, push, thaw.
 
-While a database is frozen, a worker session holds all its locks, so that neither the daemon nor a client's
-program can change the file.
+While a database is frozen, a worker session holds all its locks, so that neither the daemon nor a client can
+change the file.
 
 Source: docs/reference 7.8, 7.10; docs/decisions/002.
 """
@@ -32,8 +32,8 @@ _U32: Final = struct.Struct("=I")
 _NO_RECORDS: Final = _U32.pack(0)
 #: How many pushed buffers may wait for a database's worker before the sender has to wait, too.
 BUFFERS_AHEAD: Final = 8
-#: Sent by the reader of a pull to hold it back or let it go on. A hold ends after `PACE_HOLD_S` unless it is
-#: repeated, because the reader may have died.
+#: Flow control, sent by the receiver of a pull. A pause ends after `PACE_PAUSE_S` unless it is
+#: repeated, because the receiver may have died.
 PACE_HOLD: Final = b"\1"
 PACE_GO_ON: Final = b"\0"
 PACE_HOLD_S: Final = 1.0
@@ -65,12 +65,12 @@ class Freezes:
         self._jobs = jobs
         self._holders = holders
         self._histories = histories
-        #: By database: the freeze or thaw under way.
+        #: By database: the freeze or thaw in progress.
         self._changes: dict[int, Procedure[Reply]] = {}
         self._pushes: dict[int, _Push] = {}
-        #: By database: the commit under way.
+        #: By database: the commit in progress.
         self._commits: dict[int, Promise[Outcome]] = {}
-        #: By database: the end of the last operation requested with `in_turn`.
+        #: By database: the end of the last operation requested with `run_in_order`.
         self._turns: dict[int, Promise[None]] = {}
         #: Frozen volatile databases that certainly have no record.
         self._empty: set[int] = set()
@@ -95,7 +95,7 @@ class Freezes:
     def _freeze_late_ones(self) -> None:
         """Freeze databases that another node attached just as this one left.
 
-        Otherwise this node would never count as still, and recoveries would wait for it.
+        Otherwise this node would never count as quiesced, and recoveries would wait for it.
         """
         state = self._state
         if state.departures and state.is_inactive:
@@ -109,7 +109,7 @@ class Freezes:
     ) -> Reply:
         """Run an operation on a database after all that were requested before.
 
-        A leader that runs this program sends dependent requests without waiting for each answer.
+        A ctdbpy leader pipelines requests that depend on each other.
         """
         before = self._turns.get(database.db_id)
         mine: Promise[None] = Promise()
@@ -164,7 +164,7 @@ class Freezes:
         await self._runner.gather("thaw", [self.thaw(database) for database in frozen])
 
     async def finish_histories(self) -> None:
-        """Before the daemon ends: freeze the persistent databases, and have their content noted."""
+        """Before the daemon exits: freeze the persistent databases, and record their digests."""
 
         async def finish() -> None:
             databases = [each for each in self._state.databases.values() if each.is_persistent]
@@ -182,7 +182,7 @@ class Freezes:
         if database.freeze is Freeze.FROZEN:
             self._thawed(database)
         else:
-            # The freeze or thaw under way fails, and completes the change.
+            # The freeze or thaw in progress fails, and completes the change.
             database.session = 0
 
     # -- transactions ---------------------------------------------------------------------------
@@ -241,7 +241,7 @@ class Freezes:
         return database.db_id in self._empty and database.is_frozen and database.transaction is None
 
     def keep_empty(self, database: Database, generation: int) -> Reply:
-        """Do as much as the commit of a transaction without records would: no node has any."""
+        """Set the generation of a database that is empty on all nodes, without a transaction."""
         if not self.is_empty(database):
             return refuse(f"cannot keep {database.name!r} as it is: it is not frozen and empty")
         if generation != self._state.generation:
@@ -250,7 +250,7 @@ class Freezes:
         return OK
 
     async def finish_commits(self) -> None:
-        """Wait for commits under way, even if the leader that asked for them is gone."""
+        """Wait for commits in progress, even if the leader that asked for them is gone."""
         for ended in list(self._commits.values()):
             await ended
 
@@ -272,7 +272,7 @@ class Freezes:
     # -- pull and push --------------------------------------------------------------------------
 
     async def pull(self, database: Database, lmaster: int, asker: int, srvid: int) -> Reply:
-        """Send the records to node `asker` as messages to `srvid`. The answer has their number."""
+        """Send the records to node `requester` as messages to `srvid`. The reply has their count."""
         if not database.is_frozen:
             return refuse(f"cannot pull {database.name!r}: it is not frozen")
         if database.is_invalid:
@@ -282,7 +282,8 @@ class Freezes:
     async def left(self) -> list[Database]:
         """Frozen volatile databases that have not changed since this node was banned or stopped.
 
-        Other nodes wait for this, so a database that is not frozen within `LEFT_S` is missing.
+        Other nodes wait for this, so a database that is not frozen within `INACTIVE_FREEZE_TIMEOUT_S` is
+        missing.
         """
         left = [each for each in self._state.databases.values() if each.left_generation != INVALID_GENERATION]
         freezing = [self.freeze(each) for each in left if each.freeze is Freeze.FREEZING]
@@ -324,7 +325,7 @@ class Freezes:
         return Reply(data=outcome.data)
 
     def _pacing(self, job: Job) -> Callable[[int, bytes], None]:
-        """Handles messages of a pull's reader: hold the job back, or let it go on."""
+        """Return a listener that pauses and resumes the job at the receiver's request."""
         times = 0
 
         def go_on(number: int) -> None:
@@ -347,7 +348,7 @@ class Freezes:
         """Store records that arrive as messages to `srvid`, until `push_confirm`."""
         if not database.is_frozen:
             return refuse(f"cannot push to {database.name!r}: it is not frozen")
-        # An earlier push may have been given up by its sender.
+        # An earlier push may have been abandoned by its sender.
         self._end_push(database)
         push = _Push(srvid)
         self._pushes[database.db_id] = push
@@ -364,11 +365,11 @@ class Freezes:
 
     @property
     def is_behind(self) -> bool:
-        """True while more than `BUFFERS_AHEAD` pushed buffers of a database are not stored yet."""
+        """True while more than `BACKLOG_MAX` pushed buffers of a database are not stored yet."""
         return next(self._unstored(), None) is not None
 
     async def catch_up(self) -> None:
-        """Wait until no more than the last `BUFFERS_AHEAD` buffers pushed so far are left to store."""
+        """Wait until no more than the last `BACKLOG_MAX` buffers pushed so far are left to store."""
         for ended in list(self._unstored()):
             await ended
 
@@ -396,7 +397,7 @@ class Freezes:
             return refuse(f"cannot push to {database.name!r}: {push.error}")
         return Reply(data=_U32.pack(push.stored))
 
-    # -- in detail ------------------------------------------------------------------------------
+    # -- helpers --------------------------------------------------------------------------------
 
     def _change(self, database: Database, to: Freeze, work: Coroutine[Any, Any, Reply]) -> None:
         database.freeze = to

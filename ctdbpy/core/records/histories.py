@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""This node's histories and roster. It keeps each copy that is about to lose commits as a file.
+"""Stores this node's database histories and its roster (the members of the last recovery).
+
+A copy that is about to lose commits is first saved to a file: a *kept copy*.
 
 A TDB file is written first, the history file afterwards. So after a crash a history may be older than its
 copy, but it never claims what the copy lacks. Recoveries do not wait for the history file. A commit waits
-only if the file does not have the present epoch yet.
+only if the file does not have the current epoch yet.
 
 Source: docs/decisions/024.
 """
@@ -43,7 +45,7 @@ class _Entry:
     #: The freeze in which the copy was last read, and what it held.
     session: int = 0
     content: Content = field(default_factory=Content)
-    #: Of the open transaction: it is a restore or a wipe; the history that the leader has sent for it.
+    #: Whether the open transaction is a restore or a wipe, and the history that the leader sent for it.
     is_replacement: bool = False
     announced: History | None = None
 
@@ -90,7 +92,7 @@ class Histories:
         self.list_kept()
 
     def settle(self) -> None:
-        """Give new databases a history, follow the members, and have changes written."""
+        """Give new databases a history, update the roster, and write changes."""
         state = self._state
         if self._seen != (state.attaches, state.profile_changes):
             self._seen = (state.attaches, state.profile_changes)
@@ -145,7 +147,7 @@ class Histories:
         return Content.unpack(outcome.data)
 
     async def begin_transaction(self, database: Database, *, is_replacement: bool) -> None:
-        """Note the content before a transaction begins. Raises StoreError."""
+        """Record the content before a transaction begins. Raises StoreError."""
         await self.describe(database)
         entry = self._entry(database)
         entry.is_replacement, entry.announced = is_replacement, None
@@ -155,14 +157,14 @@ class Histories:
         self._entry(database).announced = history
 
     async def prepare_commit(self, database: Database, generation: int) -> Copy:
-        """Return the copy that the open transaction makes. Keep the present one if it would lose commits.
+        """Return the copy that the open transaction produces. Keep the current one if it would lose commits.
 
         Raises StoreError.
         """
         state, entry = self._state, self._entry(database)
         own, content = await self.describe(database), await self.read_content(database)
         if self._noting is not None:
-            # The write began with the recovery. If it fails, that is reported, and the recovery goes on.
+            # The write began with the recovery. If it fails, that is reported, and the recovery continues.
             await self._noting
         width = len(state.membership.members)
         if entry.is_replacement:
@@ -187,7 +189,7 @@ class Histories:
         return await self.written(database) if entry.is_replacement else ""
 
     async def finish(self, databases: Sequence[Database]) -> None:
-        """Before the daemon ends: store what these frozen databases hold, to notice later changes."""
+        """Before the daemon exits: store what these frozen databases hold, to notice later changes."""
         for database in databases:
             entry = self._entry(database)
             if entry.is_live:
@@ -197,7 +199,7 @@ class Histories:
         await self._flush()
 
     def _seems_outdated(self, own: Copy, content: Content) -> bool:
-        """Whether a copy is merely older than one that comes without a history: a guess by the numbers."""
+        """Whether a copy is merely older than one that comes without a history: by sequence number."""
         ahead, roster = content.number - own.content.number, self._holding.roster
         others = self._state.membership.members - {self._state.pnn}
         if own.is_live and abs(ahead) == 1 and own.is_unbroken:
@@ -209,7 +211,7 @@ class Histories:
     async def keep(
         self, database: Database, pnn: int, content: Content, relation: Relation, records: bytes = b""
     ) -> None:
-        """Write a copy that loses to a file of its own. Raises StoreError.
+        """Save a losing copy to a separate file. Raises StoreError.
 
         records: the copy of node `pnn` as a rec_buffer, if that is not this node.
         """
@@ -229,7 +231,7 @@ class Histories:
         self.list_kept()
 
     def list_kept(self, dismiss: str | None = None) -> Promise[KeptCopiesListed]:
-        """Look for kept copies. dismiss: first dismiss those of this database; "" means all."""
+        """List the kept copies. dismiss: first dismiss those of this database; "" means all."""
         list_id, promise = self._listings.new()
         self._state.emit(ListKeptCopies(list_id, dismiss))
         return promise
@@ -250,7 +252,7 @@ class Histories:
         return await self._flush() if database.is_persistent else ""
 
     def kept(self, kept: HistoryKept) -> None:
-        """The history file was written, or could not be."""
+        """Handle the result of a write of the history file."""
         self._writes.resolve(kept.keep_id, kept.error)
 
     async def _flush(self) -> str:
@@ -282,7 +284,7 @@ class Histories:
         state.trouble("history file", error)
         return error
 
-    # -- in detail ------------------------------------------------------------------------------
+    # -- helpers --------------------------------------------------------------------------------
 
     def _entry(self, database: Database) -> _Entry:
         if database.name not in self._entries:
@@ -316,7 +318,7 @@ class Histories:
         self._hold(Standing.RUNNING, following(holdings(state), members, state.generation))
 
     def _note_joining(self) -> None:
-        """A node that joins may serve on if this one dies before the next roster is on its disk."""
+        """A node that joins may keep serving if this one dies before the next roster is on its disk."""
         state, roster = self._state, self._holding.roster
         if roster is None or not state.membership.map_is_new:
             return
@@ -325,7 +327,10 @@ class Histories:
             self._noting = self._write()
 
     def _witness(self) -> None:
-        """Store a roster that leaves this node out. After a power cut, it tells who has the last commits."""
+        """Store a roster that excludes this node.
+
+        After a power cut, it shows which nodes have the last commits.
+        """
         state, own = self._state, self._holding
         if not state.is_recovering or state.own.is_remote:
             return

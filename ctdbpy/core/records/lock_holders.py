@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Programs that keep a database from being frozen, because they hold the chain lock of a record.
+"""Processes that keep a database from being frozen, because they hold the chain lock of a record.
 
-Most of them wait for a record of another database, and let go when a recovery has rebuilt that one. A node
-that takes no part in recoveries can never give them that record, and cannot rejoin before they let go. So it
+Most of them wait for a record of another database, and unlock when a recovery has rebuilt that one. A node
+that takes no part in recoveries can never give them that record, and cannot rejoin before they unlock. So it
 kills them. The other nodes already count its processes as dead.
 
 Source: docs/decisions/023.
@@ -40,7 +40,7 @@ class Holders:
         if waited_s >= NAME_AFTER_S and self._named.get(database.db_id) != holders.processes:
             self._name(database, holders.processes, waited_s)
         if before is not None and (reason := self._why_out()):
-            # Only a process in two reports in a row: it does not just use the record for a moment.
+            # Kill only a process that is in two consecutive reports, not one that locks briefly.
             for holder in holders.processes:
                 if holder in before.processes:
                     self._kill(database, holder, reason)
@@ -61,7 +61,7 @@ class Holders:
         self._state.trouble(_subject(database), text)
 
     def _why_out(self) -> str:
-        """Why no recovery will serve the programs of this node, "" if one may."""
+        """Why no recovery will serve the clients of this node, "" if one may."""
         state = self._state
         if state.is_inactive:
             return "this node is banned or stopped"

@@ -11,7 +11,7 @@ from typing import Final
 from ctdbpy.core.state import Database, State
 from ctdbpy.wire.profiles import PERSISTENT_HANDLES
 
-#: How the names of the persistent databases end in which smbd has a backup of each pushed record.
+#: Name suffix of the persistent databases in which smbd backs up each pushed record.
 _BACKUP_SUFFIX: Final = "_persistent.tdb"
 
 

@@ -2,9 +2,9 @@
 """Keeps transactions on remote nodes correct, although commits reach these nodes late.
 
 A transaction must not begin with old records. Its client first takes the lock of the database, which is a
-record, and comes by way of an lmaster. Each lmaster announces a commit to remote members before it confirms
-that commit. So the notice arrives before the lock, and the remote node keeps the lock from its clients until
-it has the commit. The commit itself comes from the leader (`leader.forwarding`).
+record, and migrates through an lmaster. Each lmaster announces a commit to remote members before it confirms
+that commit. So the notice arrives before the lock, and the remote node withholds the lock from its clients
+until it has the commit. The commit itself comes from the leader (`sites.commit_replication`).
 
 Source: docs/decisions/020.
 """
@@ -22,7 +22,7 @@ from ctdbpy.core.state import Database, State
 from ctdbpy.wire.sites import CommitNotice, transaction_lock_key
 from ctdbpy.wire.srvids import SRVID_COMMITTED
 
-#: How often a node that waits for a commit looks whether a copy of the database has brought it.
+#: How often a node that waits for a commit checks whether a copy of the database has brought it.
 _POLL_S: Final = 0.05
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ class RemoteCommits:
         self._serving = serving
         #: Called with each commit that this node of the main site has stored, in their order.
         self._on_stored = on_stored
-        #: By database: resolved when the last action that was queued with `in_turn` has ended.
+        #: By database: resolved when the last action that was queued with `run_in_order` has ended.
         self._turns: dict[int, Promise[None]] = {}
         #: By database: its generation when a commit may have been stored into the wrong copy.
         self._doubts: dict[int, int] = {}
@@ -52,7 +52,7 @@ class RemoteCommits:
         self._state.listen(SRVID_COMMITTED, self._announced)
 
     async def in_turn(self, database: Database, act: Callable[[], Awaitable[T]]) -> T:
-        """Run `act` while no commit to this database is being stored. The caller must not be cancelled."""
+        """Run `action` while no commit to this database is being stored. The caller must not be cancelled."""
         before, mine = self._turns.get(database.db_id), Promise[None]()
         self._turns[database.db_id] = mine
         try:

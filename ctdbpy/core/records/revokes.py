@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Takes back read-only copies of a record before it is written.
+"""Revokes read-only copies of a record before it is written.
 
 Source: docs/reference 7.4.
 """

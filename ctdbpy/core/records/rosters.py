@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Which nodes served last, and whether the connected nodes can show that they have every commit.
 
-This module only calculates. `histories` keeps a node's roster, `leader.stale_copies` lets the leader wait.
+A *roster* lists the members of a recovery. `histories` keeps a node's roster, `recovery.stale_copies` makes
+the leader wait.
 
 Source: docs/decisions/024.
 """
@@ -22,7 +23,7 @@ class Roster:
     """The members of the last recovery that a node knows of. It need not be among them.
 
     cluster: the generation of the cluster's first recovery. serial: grows when the members change.
-    joining: nodes with which this one has begun a later recovery. They may have gone on without it.
+    joining: nodes with which this one has begun a later recovery. They may have continued without it.
     """
 
     cluster: int
@@ -64,7 +65,7 @@ class Standing(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """What a node says about its persistent databases in its profile."""
+    """What a node reports about its persistent databases in its profile."""
 
     standing: Standing = Standing.UNKNOWN
     roster: Roster | None = None
@@ -76,7 +77,7 @@ class Holding:
 
 @lru_cache(maxsize=256)
 def parse_holding(text: str) -> Holding:
-    """Read what `Holding.text` returns. Any other text gives UNKNOWN."""
+    """Read what `DataStatus.text` returns. Any other text gives UNKNOWN."""
     word, _, roster = text.partition(" ")
     return Holding(
         next((each for each in Standing if each.value == word), Standing.UNKNOWN), parse_roster(roster)
@@ -84,7 +85,7 @@ def parse_holding(text: str) -> Holding:
 
 
 def holdings(state: State) -> dict[int, Holding]:
-    """By pnn: what the connected nodes of the main site say, this node included."""
+    """By pnn: the status of each connected node of the main site, this node included."""
     near = (pnn for pnn in state.linked - state.sites.remote)
     said = {pnn: state.profiles[pnn].get("holding") if pnn in state.profiles else "" for pnn in near}
     return {pnn: parse_holding(text) for pnn, text in sorted((said | {state.pnn: state.holding}).items())}
@@ -112,7 +113,7 @@ def following(present: Mapping[int, Holding], members: Collection[int], generati
 
 
 def up_to_date(present: Mapping[int, Holding]) -> set[int]:
-    """The nodes that were members of the newest roster, and still have what they had then."""
+    """The nodes that were members of the newest roster, and still have their databases."""
     last = newest(present)
     if last is None:
         return set()
@@ -132,7 +133,7 @@ def awaited(rule: Rule, present: Mapping[int, Holding]) -> list[int]:
     absent, last = rule.voters - present.keys(), newest(present)
     if not absent or last is None:
         return []
-    # A node with an empty disk has forgotten in which recoveries it took part, so it vouches for nothing.
+    # A node with an empty disk has forgotten in which recoveries it took part, so it does not count.
     knowing = {
         pnn: each
         for pnn, each in present.items()

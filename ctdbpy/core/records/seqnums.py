@@ -55,6 +55,6 @@ class Seqnums:
         self._arm()
 
     def _arm(self) -> None:
-        # Stop the timer if no database is left. Otherwise look at each once per interval, changed or not.
+        # Stop the timer if no database is left. Otherwise check each once per interval, changed or not.
         interval_s = max(self._state.tunables.seqnum_interval, 1) / 1000
         self.deadline_s = self._state.now_s + interval_s if self._seen else None

@@ -5,7 +5,7 @@ smbd holds the chain lock of a record while it needs records of other databases.
 the first database until smbd has got those. So no database may wait for the end of the whole recovery.
 
 That is safe because a database is thawed only after all members have the new map, and the leases of all other
-nodes have ended. A member that has not thawed the database yet parks the packets for it.
+nodes have ended. A member that has not thawed the database yet defers the packets for it.
 
 Source: docs/decisions/023.
 """
@@ -22,7 +22,7 @@ from ctdbpy.wire.constants import INVALID_GENERATION
 class Serving:
     """Lets the engine execute calls during a recovery, and wakes procedures that wait for a database.
 
-    obstacle: why this node has no lease or no leader, "" if it has both.
+    why_not_serve: why this node has no lease or no leader, "" if it has both.
     """
 
     def __init__(self, state: State, runner: Runner, obstacle: Callable[[], str]) -> None:
@@ -36,7 +36,7 @@ class Serving:
         self._waiting: list[tuple[Callable[[], bool], Promise[bool]]] = []
 
     def serves(self, database: Database) -> bool:
-        """True if no recovery is under way, or if the one under way is done with this database."""
+        """True if no recovery is in progress, or if the one in progress is done with this database."""
         state = self._state
         if not state.is_recovering:
             return True
@@ -57,7 +57,7 @@ class Serving:
         self._thawed_in = generation
 
     def until(self, is_met: Callable[[], bool], timeout_s: float) -> Promise[bool]:
-        """Wait until a condition on the node's facts is met. Gives True, or False after the timeout."""
+        """Wait until a condition on the node's state is met. Resolves to True, or False after the timeout."""
         promise: Promise[bool] = Promise()
         if is_met():
             promise.resolve(True)
@@ -77,7 +77,7 @@ class Serving:
             self._waiting = [each for each in self._waiting if not each[1].done]
 
     def _tell_engine(self) -> None:
-        """The engine itself parks the calls for databases that are frozen or have another generation."""
+        """The engine itself defers the calls for databases that are frozen or have another generation."""
         if self._state.is_recovering:
             self._state.records.set_recovery(not self._is_engine_open)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Ends the transactions whose lock the other nodes have taken away, by going on without this node.
+"""Aborts transactions whose lock was lost because the other nodes recovered without this node.
 
 A client takes a lock in g_lock.tdb before it reads, and does not check it again before it commits.
 
@@ -19,7 +19,7 @@ from ctdbpy.wire.sites import LOCKS, transaction_lock_key
 
 
 async def note_transactions(state: State, jobs: Jobs) -> None:
-    """Note which clients hold a transaction lock, before the leader wipes this node's frozen copy."""
+    """Record which clients hold a transaction lock, before the leader wipes this node's frozen copy."""
     locks = state.databases.get(db_id_of(LOCKS))
     for database in [each for each in state.databases.values() if not each.is_volatile]:
         if locks is None or not locks.is_frozen:
@@ -38,7 +38,7 @@ async def note_transactions(state: State, jobs: Jobs) -> None:
 
 
 def end_transactions(state: State) -> None:
-    """Disconnect the noted clients. Other nodes may have changed the records that they have read."""
+    """Disconnect the recorded lock owners. Other nodes may have changed the records that they have read."""
     for client in state.clients.values():
         for db_id in sorted(client.transactions):
             name = state.databases[db_id].name

@@ -2,7 +2,7 @@
 """Traverses: a local client reads a whole database, with the records of all nodes.
 
 Records go to the client through the record engine. This module only keeps track of which nodes have finished.
-If a client reads too slowly, other nodes are asked to hold their records back. Upstream's daemons do not
+If a client reads too slowly, other nodes are asked to pause. Upstream's daemons do not
 understand that. Their records pile up here, up to the limit for a client.
 
 Source: docs/reference 7.7.
@@ -26,7 +26,7 @@ from ctdbpy.wire.structures import TraverseAll, TraverseAllExt, TraverseStart
 
 _ANY_DMASTER: Final = UNKNOWN_PNN
 _PARAMETERS: Final = struct.Struct("=IIB")
-#: Traverse id, then 1 to hold it back or 0 to let it go on.
+#: Traverse id, then 1 to pause or 0 to resume.
 _PACE: Final = struct.Struct("=II")
 
 
@@ -62,7 +62,7 @@ class Traverses:
         self._asked: dict[int, _Asked] = {}
         self._served: dict[tuple[int, int], _Served] = {}
         self._last_id = 0
-        #: Traverses that timed out or failed. Only by this number can a client tell them from whole ones.
+        #: Traverses that timed out or failed. This counter is a client's only way to detect that.
         self.timeouts = 0
 
     def begin(self) -> None:
@@ -111,7 +111,7 @@ class Traverses:
             self._finish_if_done(asked)
 
     def client_behind(self, client_id: int, behind: bool) -> None:
-        """A client reads too slowly, or has caught up. Tell the other nodes, and restart the time limit.
+        """A client reads too slowly, or has caught up. Tell the other nodes, and restart the timeout.
 
         A slow client is no reason to end the traverse.
         """
@@ -144,13 +144,13 @@ class Traverses:
 
     @property
     def deadline_s(self) -> float | None:
-        """When the first traverse reaches its time limit."""
+        """When the first traverse times out."""
         return min(asked.deadline_s for asked in self._asked.values()) if self._asked else None
 
     def wake(self, now_s: float) -> None:
         """End traverses that have reached TraverseTimeout.
 
-        Clients get the normal end marker: they know no other.
+        Clients get the normal end marker: the protocol has no error marker.
         """
         for asked in [each for each in self._asked.values() if each.deadline_s <= now_s]:
             self.timeouts += 1
@@ -173,7 +173,7 @@ class Traverses:
             state.records.send_traverse(wanted.pnn, wanted.reqid, part, False)
 
         def ended() -> None:
-            # Without the end marker, the node that asks reaches its time limit, and so knows of a failure.
+            # Without the end marker, the node that asks times out, and so knows of a failure.
             if self._served.pop(key, None) is not None and self._is_whole(database, job.ended.result()):
                 state.records.send_traverse(wanted.pnn, wanted.reqid, b"", True)
 
@@ -198,7 +198,7 @@ class Traverses:
                 del self._served[key]
                 self._jobs.stop(served.job_id)
 
-    # -- in detail ------------------------------------------------------------------------------
+    # -- helpers --------------------------------------------------------------------------------
 
     def _nodes(self, database: Database) -> set[int]:
         state = self._state

@@ -2,7 +2,7 @@
 """Vacuuming: deletes empty records, in small steps that delay no client.
 
 A record's lmaster may delete it only after all other nodes have deleted their copies. Otherwise an old copy
-would be taken for the current one in the next recovery, and the record would exist again.
+would be mistaken for the current one in the next recovery, and the record would exist again.
 
 Source: docs/reference 7.5.
 """
@@ -31,11 +31,11 @@ _T = TypeVar("_T")
 #: Records handled between two pauses: about a millisecond of work.
 STEP: Final = 200
 _PAUSE_S: Final = 0.005
-#: A database may be vacuumed earlier by this part of the interval.
+#: A database may be vacuumed earlier by this fraction of the interval.
 _EARLY_PART: Final = 0.05
 #: How often to check whether the requested records have arrived.
 _LOOK_S: Final = 0.05
-#: How long to wait while another vacuum run is under way.
+#: How long to wait while another vacuum run is in progress.
 _RETRY_S: Final = 0.5
 #: How many records of a database other nodes may ask this one to fetch. They ask again for the rest.
 FETCHES_MAX: Final = 100_000
@@ -73,7 +73,7 @@ class Vacuum:
         self._running: dict[int, Procedure[Reply]] = {}
         # By database: keys to fetch, in the order in which they were named.
         self._fetches: dict[int, dict[bytes, None]] = {}
-        #: Databases from which records were deleted since their free areas were looked at.
+        #: Databases from which records were deleted since their free areas were counted.
         self._thinned: set[int] = set()
 
     # -- runs -----------------------------------------------------------------------------------
@@ -107,7 +107,7 @@ class Vacuum:
 
     def wake(self, now_s: float) -> None:
         """Start runs for the databases that are due."""
-        # With those that are due very soon, so that hundreds of databases do not each need a step.
+        # Include those that are due very soon, so that hundreds of databases do not each need a step.
         until_s = now_s + self._interval_s * _EARLY_PART
         due = [db_id for db_id, due_s in self._due_s.items() if due_s <= until_s]
         self._due_s.update(dict.fromkeys(due, now_s + self._interval_s))
@@ -130,7 +130,7 @@ class Vacuum:
         full: first search the whole file for empty records that are not queued.
 
         A client of another node may keep such a record locked. Then only this answer waits, for up to
-        VacuumMaxRunTime: the run itself has ended, and others go on.
+        VacuumMaxRunTime: the run itself has ended, and others continue.
         """
         state = self._state
         reply = await self._run_alone(database, full=full)
@@ -147,7 +147,7 @@ class Vacuum:
         return reply
 
     async def _run_alone(self, database: Database, *, full: bool) -> Reply:
-        """Do one run when no other is under way. It does not wait for the records that it asks for."""
+        """Do one run when no other is in progress. It does not wait for the records that it asks for."""
         if not database.is_volatile:
             return refuse(f"cannot vacuum {database.name!r}: it is not volatile")
         while self._running:
@@ -178,7 +178,7 @@ class Vacuum:
         if full:
             self._fast_runs[database.db_id] = -1
             await self._scan(database)
-        # Take only as many records as are queued now, so that the run ends while clients go on deleting.
+        # Take only as many records as are queued now, so that the run ends while clients continue deleting.
         state = self._state
         fetches = self._fetches.pop(database.db_id, {})
         for _ in range(0, state.records.count_deletions(database.db_id), STEP):
@@ -191,7 +191,7 @@ class Vacuum:
         return OK
 
     async def _tidy(self, database: Database) -> None:
-        """Have the room of deleted records used again: many small areas make each store slower."""
+        """Repack the file if its freelist is long, which slows down every store."""
         db_id = database.db_id
         if db_id not in self._thinned:
             return
@@ -221,7 +221,7 @@ class Vacuum:
     async def _have_done(
         self, kind: JobKind, database: Database, on_part: Callable[[bytes], None] | None = None
     ) -> bytes | None:
-        """The end of a worker's answer; None if it failed, which a run survives."""
+        """Run a worker job and return its result. A failure is logged, and returns None."""
         job = self._jobs.start(kind, database.db_id, on_part=on_part)
         try:
             outcome = await job.ended
@@ -229,7 +229,7 @@ class Vacuum:
             self._jobs.stop(job.job_id)
         if outcome.is_good:
             return outcome.data
-        verb = "scan" if kind is JobKind.VACUUM_SCAN else "use the free room of"
+        verb = "scan" if kind is JobKind.VACUUM_SCAN else "repack"
         self._state.log(LogLevel.WARNING, f"cannot {verb} {database.name!r}: {outcome.error}")
         return None
 
@@ -329,7 +329,7 @@ class Vacuum:
                 return
             keys[record.key] = None
 
-    # -- in detail ------------------------------------------------------------------------------
+    # -- helpers --------------------------------------------------------------------------------
 
     @property
     def _interval_s(self) -> float:

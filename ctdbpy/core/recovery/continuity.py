@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Whether a recovery went on without a node, and so may have given away the locks of its clients.
+"""Detects whether a recovery excluded a node, and so may have given away the locks of its clients.
 
-Before a recovery sends its map, the leader names the last generation before it, if it can be sure of that. A
+Before a recovery sends its map, the leader announces the previous generation, if it knows it for certain. A
 node that has had that generation has missed nothing. Every other node counts as left out.
 
 Source: docs/decisions/026.
@@ -23,14 +23,14 @@ from ctdbpy.wire.structures import VnnMap
 
 
 class Continuity:
-    """The leader's side and the member's side. It sets `state.lease.left_out`."""
+    """Sends and receives these announcements, and sets `state.lease.left_out`."""
 
     def __init__(self, state: State, lock: ClusterLock) -> None:
         self._state = state
         self._lock = lock
         #: By the generation that a leader has last announced: the one before it.
         self._previous: dict[int, int] = {}
-        #: Each node of the last map writes the lock's value when it goes on without another one.
+        #: Each node of the last map writes the lock's value when it continues without another one.
         self._trusts_lock_value = False
 
     def begin(self) -> None:
@@ -38,7 +38,7 @@ class Continuity:
         self._state.listen(SRVID_PREVIOUS_GENERATION, self._heard)
 
     async def announce(self, generation: int, nodes: Collection[int], seen: Mapping[int, int]) -> None:
-        """As leader, before SETVNNMAP. seen: by pnn, the generation of each active node's present map."""
+        """As leader, before SETVNNMAP. generations: by pnn, that of each active node's current map."""
         state = self._state
         if state.policy.lock_decides and any(node.pnn not in nodes for node in state.main_others()):
             # If this leader is lost, only the lock can tell the absent nodes that they were left out.
@@ -51,7 +51,7 @@ class Continuity:
                 state.send_message(pnn, SRVID_PREVIOUS_GENERATION, VnnMap(generation, (previous,)).pack())
 
     def take_map(self, generation: int) -> None:
-        """This node is about to take the map of this generation."""
+        """This node is about to install the map of this generation."""
         state = self._state
         previous = self._previous.get(generation)
         if previous is None:

@@ -31,8 +31,8 @@ class Failed(Exception):
     """A step of a recovery has failed. The recovery has to be repeated.
 
     pnn: the node that caused it, None if no node did.
-    is_late: that node did not answer in time. Otherwise it answered with an error.
-    is_own_fault: that node will probably fail again.
+    timed_out: that node did not answer in time. Otherwise it answered with an error.
+    is_node_fault: that node will probably fail again.
     """
 
     def __init__(
@@ -44,12 +44,12 @@ class Failed(Exception):
         self.is_own_fault = is_own_fault
         #: All nodes at which the step failed.
         self.nodes = {pnn}
-        #: The disk of that node takes no more data.
+        #: The disk of that node is full or read-only.
         self.is_disk = any(words in text.lower() for words in (NO_SPACE, READ_ONLY))
 
 
 class Overtaken(Failed):
-    """Another recovery is needed, so this one is given up. No node is to blame for that."""
+    """Another recovery is needed, so this one is aborted. No node is to blame for that."""
 
 
 class ControlRound:
@@ -65,9 +65,9 @@ class ControlRound:
         *,
         side: int = 0,
     ) -> None:
-        """limits: by pnn, the time limit for one step on that node, if it is shorter than RecoverTimeout.
+        """timeouts: by pnn, the timeout for one step on that node, if it is shorter than RecoverTimeout.
 
-        side: for requests beside a recovery, a counter that keeps their srvids apart.
+        channel: for requests outside a recovery, a counter that keeps their srvids apart.
         """
         self.state = state
         self.runner = runner
@@ -79,7 +79,7 @@ class ControlRound:
 
     @property
     def timeout_s(self) -> float:
-        """Time limit for one step."""
+        """Timeout for one step."""
         return float(self.state.tunables.recover_timeout)
 
     async def all(
@@ -91,7 +91,7 @@ class ControlRound:
         flags: int = 0,
         is_count: bool = False,
     ) -> Mapping[int, Reply]:
-        """Send the same request to several nodes, and return their replies. Raises Failed if one is an error.
+        """Send the same request to several nodes, and return their replies. Raises RecoveryError.
 
         is_count: a positive status is a number, not an error.
         """
@@ -110,10 +110,10 @@ class ControlRound:
         return replies
 
     async def in_order(self, pnn: int, steps: Sequence[Step], *, at_once: bool) -> list[Reply]:
-        """Send several requests that depend on each other to one node. Raises Failed.
+        """Send several requests that depend on each other to one node. Raises RecoveryError.
 
-        at_once: do not wait for one reply before the next request. This works with nodes that run this
-        program, as they handle requests for one database in order (`Freezes.in_turn`).
+        pipelined: do not wait for one reply before the next request. This works with ctdbpy nodes, as they
+        handle requests for one database in order (`Freezes.run_in_order`).
         """
         replies = []
         asked = [self._call(pnn, *step) for step in steps] if at_once else []
@@ -141,7 +141,7 @@ class ControlRound:
         return srvid_of_recovery(self._first_srvid + self._last_srvid)
 
     def limit_s(self, pnn: int) -> float:
-        """Time limit for one step on node `pnn`."""
+        """Timeout for one step on node `pnn`."""
         return min(self.timeout_s, self._limits.get(pnn, self.timeout_s))
 
     def _call(self, pnn: int, opcode: Control, data: bytes, flags: int = 0) -> Promise[Reply]:
@@ -153,7 +153,7 @@ class ControlRound:
 
 
 def decode_reply(codec: Codec[N], reply: Reply, what: str, pnn: int) -> N:
-    """Decode the data of a reply; `what` names it in the error text. Raises Failed."""
+    """Decode the data of a reply; `what` names it in the error text. Raises RecoveryError."""
     try:
         return codec.unpack(reply.data)
     except ProtocolError as error:

@@ -16,7 +16,7 @@ from ctdbpy.core.recovery.generations import latest
 from ctdbpy.wire.constants import INVALID_GENERATION
 
 #: The longest wait for one step on a banned or stopped node, which may hang. The leader's lease lasts longer,
-#: so the leader does not act on outdated facts.
+#: so the leader does not act on stale state.
 LEFT_STEP_S: Final = 0.25
 
 #: By node and database: the generation of that node's copy.
@@ -26,11 +26,11 @@ Copies = Mapping[int, Mapping[int, int]]
 def that_count(left: Copies, copies: Copies, worth: Copies) -> dict[int, frozenset[int]]:
     """Which copies of banned or stopped nodes have to be merged: their databases by node.
 
-    left: the copies of banned or stopped nodes. copies: the copies of active nodes.
-    worth: like `copies`, but with the generations by which to compare them (`Recovery._worth`).
+    inactive: the copies of banned or stopped nodes. copies: the copies of active nodes.
+    effective: the result of `Recovery._effective_generations` for `copies`.
 
     If no active node has a valid copy, none of these counts either: nothing tells whether another node, which
-    is gone now, went on without them.
+    is gone now, continued without them.
     """
     found: dict[int, set[int]] = {}
     for db_id in {db_id for of_node in left.values() for db_id in of_node}:

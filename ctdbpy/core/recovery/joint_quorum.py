@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The leader's part in changing what nodes need in order to serve, on all nodes together.
+"""The leader changes the quorum configuration on all nodes, as in Raft's joint consensus.
 
 The change is made during a recovery, when no node serves, and in two steps. First all nodes have to meet the
 old rule and the new one, then only the new one. If the leader dies or a link breaks in between, each side of
@@ -21,27 +21,27 @@ from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import Str0
 from ctdbpy.wire.controls import Control
 
-#: If a change has waited for this long, administrators are told.
+#: If a change is blocked for this long, the node raises a warning.
 TROUBLE_S: Final = 10.0
 
 
 class Agreeing:
-    """Decides on changes of the agreement, and sends them to all nodes."""
+    """Decides on changes of the configuration, and sends them to all nodes."""
 
     def __init__(self, state: State, lock: ClusterLock) -> None:
         self._state = state
         self._lock = lock
-        #: Since when something has prevented a change of the agreement.
+        #: Since when something has prevented a change of the configuration.
         self._waits_since_s: float | None = None
 
     def reason(self) -> str:
-        """Why a recovery has to change or spread the agreement, "" if none has to."""
+        """Why a recovery has to change or distribute the configuration, "" if none has to."""
         newest = self._newest()
         if newest != self._state.agreement or self._lacking(newest):
-            return "not all nodes have agreed on what they need in order to serve"
+            return "not all nodes have the current quorum configuration"
         following = self._following(self._state.active())
         self._tell_trouble()
-        return f"what nodes need in order to serve changes to {following}" if following else ""
+        return f"the quorum changes to {following}" if following else ""
 
     def forget(self) -> None:
         """Drop what this node was waiting for, because it no longer leads."""
@@ -61,18 +61,18 @@ class Agreeing:
             state.trouble("quorum", f"what nodes need to serve stays {state.agreement}: {waits}")
 
     async def adopt(self, asking: ControlRound) -> None:
-        """When a recovery begins: have all nodes follow the newest agreement that one of them knows.
+        """When a recovery begins: have all nodes follow the newest configuration that one of them knows.
 
-        Raises Failed.
+        Raises RecoveryError.
         """
         before = self._state.agreement
         await self._tell(asking, self._newest())
         self._look(before)
 
     async def change(self, asking: ControlRound, members: Collection[int]) -> None:
-        """Before a recovery ends: change the agreement to what the files ask for, if nothing prevents it.
+        """Before a recovery ends: switch to the quorum in the configuration files, if possible.
 
-        Nodes may count from now on, because all members have the same records. Raises Failed.
+        New nodes may vote from now on, because all members have the same records. Raises RecoveryError.
         """
         before = self._state.agreement
         while following := self._following(members):
@@ -81,11 +81,11 @@ class Agreeing:
 
     def _look(self, before: Agreement) -> None:
         if self._state.agreement != before and not self._state.has_majority:
-            # The guard does not know the new agreement yet, so it has not reported the missing majority.
+            # The guard does not know the new configuration yet, so it has not reported the missing majority.
             raise Failed(f"too few nodes are connected: they need {self._state.agreement}")
 
     async def _tell(self, asking: ControlRound, agreement: Agreement) -> None:
-        """Have every node that can take part in agreements store this one."""
+        """Have every node that can store a quorum configuration store this one."""
         state = self._state
         nodes = self._lacking(agreement)
         await asking.all(nodes, Control.AGREE, Str0.pack(agreement.text))
@@ -96,7 +96,7 @@ class Agreeing:
     # -- facts --------------------------------------------------------------------------------------
 
     def _ours(self) -> list[int]:
-        """Nodes that can take part in agreements, this one included. Remote nodes only learn of them."""
+        """Nodes that support AGREE, this one included. Remote nodes are only informed."""
         state = self._state
         return [
             pnn
@@ -107,7 +107,7 @@ class Agreeing:
         ]
 
     def _newest(self) -> Agreement:
-        """The newest agreement that a connected node knows.
+        """The newest configuration that a connected node knows.
 
         No newer one exists if enough nodes are connected for the old rule.
         """
@@ -115,8 +115,8 @@ class Agreeing:
         known = [self._state.agreement, *filter(None, map(parse_agreement, texts))]
         newest = max(known, key=lambda each: each.number)
         if newest.number and any(each.number == newest.number and each != newest for each in known):
-            # A new node has led while the old ones were off. No node takes another agreement with the same
-            # number, so one of the two gets the next.
+            # A new node has led while the old ones were off. No node accepts another configuration with the
+            # same number, so one of the two gets the next.
             return replace(newest, number=newest.number + 1)
         return newest
 
@@ -127,7 +127,7 @@ class Agreeing:
         return [pnn for pnn in self._ours() if profiles[pnn].get("agreement") != agreement.text]
 
     def _following(self, members: Collection[int]) -> Agreement | None:
-        """The next step towards what the files ask for. None if there is none, or something prevents it."""
+        """The next step towards the configured quorum. None if there is none, or something prevents it."""
         state = self._state
         own, wanted = state.agreement, state.wanted
         if own.coming is None and own.number and own.rule == wanted:
@@ -171,7 +171,7 @@ class Agreeing:
         return ""
 
     def _others_differ(self, wanted: Rule) -> str:
-        """Which nodes have files that ask for something else, "" if none has."""
+        """Which nodes are configured with another quorum, "" if none is."""
         profiles = self._state.profiles
         others = [pnn for pnn in self._ours() if profiles[pnn].get("wanted") != wanted.text]
         if not others:

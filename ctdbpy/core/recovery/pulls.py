@@ -2,7 +2,7 @@
 """Moves records during a recovery: from all nodes to the leader's worker, and the merged result to all nodes.
 
 The worker that holds the database frozen on the leader also has the table in which the copies are merged.
-This process passes buffers on, and holds only those that are under way.
+This process passes buffers on, and holds only those in flight.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ _LATE: Final = Outcome(errno.ETIMEDOUT, b"", "no answer in time")
 class MergedRecords:
     """The merged copies of one database, in the worker that holds it frozen on this node.
 
-    with_own: this node's own copy counts, too, and is read first.
+    include_local: this node's own copy is merged, too, and is read first.
     """
 
     def __init__(self, asking: ControlRound, jobs: Jobs, database: Database, *, with_own: bool) -> None:
         self._asking = asking
         self._jobs = jobs
         self._database = database
-        # The table belongs to the present freeze of the database. If that ends, the table is lost.
+        # The table belongs to the current freeze of the database. If that ends, the table is lost.
         self._session = database.session
         self._waiting = 0
         self._held_s: float | None = None
@@ -53,7 +53,7 @@ class MergedRecords:
         self._begun = self._start(JobKind.GATHER, bytes([with_own]))
 
     async def begun(self) -> None:
-        """Wait until this node's own copy is in the table. Raises Failed."""
+        """Wait until this node's own copy is in the table. Raises RecoveryError."""
         await self.count(self._begun, self._asking.state.pnn)
 
     def add(self, pnn: int, buffer: bytes) -> Promise[Outcome]:
@@ -81,7 +81,7 @@ class MergedRecords:
     async def count(self, ended: Promise[Outcome], pnn: int) -> int:
         """How many records a job has merged.
 
-        Raises Failed, which blames node `pnn` if its records were invalid, and otherwise this node.
+        Raises RecoveryError, which blames node `pnn` if its records were invalid, and otherwise this node.
         """
         outcome = await self._asking.runner.limit(ended, self._asking.timeout_s, _LATE)
         if not outcome.is_good:
@@ -91,7 +91,10 @@ class MergedRecords:
         return U32.unpack(outcome.data)
 
     async def spread(self, others: Sequence[int], srvid: int) -> int:
-        """Store the result here and send it to other nodes. Returns the number of records. Raises Failed."""
+        """Store the result here and send it to other nodes.
+
+        Returns the number of records. Raises RecoveryError.
+        """
         asking, state = self._asking, self._asking.state
         sent = settled = asked = 0
         settling: Procedure[Mapping[int, Reply]] | None = None
@@ -118,7 +121,7 @@ class MergedRecords:
         try:
             while not job.ended.done:
                 if settling is not None and settling.done:
-                    # Raises Failed if a node did not confirm.
+                    # Raises RecoveryError if a node did not confirm.
                     settling.result()
                     settling, settled = None, asked
                 if settling is None and sent - settled >= BUFFERS_IN_FLIGHT:
@@ -148,7 +151,7 @@ class MergedRecords:
 
 
 class Pull:
-    """The transfer of one node's copy into the table. Call `end` in any case."""
+    """The transfer of one node's copy into the table. Always call `close`."""
 
     def __init__(self, asking: ControlRound, table: MergedRecords, db_id: int, pnn: int) -> None:
         self._asking = asking
@@ -163,7 +166,7 @@ class Pull:
         self.request = PullDbExt(db_id, LMASTER_ANY, self._srvid).pack()
 
     async def complete(self, reply: Reply) -> None:
-        """Wait until all records that the reply to DB_PULL counts are in the table. Raises Failed."""
+        """Wait until all records that the reply to DB_PULL counts are in the table. Raises RecoveryError."""
         expected = decode_reply(U32, reply, "its number of records", self._pnn)
         while self._received < expected:
             before = self._received
@@ -182,7 +185,7 @@ class Pull:
         self._asking.end(self._srvid)
 
     def pace(self, said: bytes) -> None:
-        """Tell the node to hold its records back, or to go on. C daemons ignore this."""
+        """Tell the node to pause or resume sending. ctdbd ignores this."""
         self._asking.state.send_message(self._pnn, srvid_of_pace(self._srvid), said)
 
     def _arrived(self, _pnn: int, buffer: bytes) -> None:

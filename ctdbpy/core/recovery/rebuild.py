@@ -4,11 +4,11 @@
 If a step fails on any node, the whole recovery is repeated. Each node keeps its old records until COMMIT, so
 nothing is lost if a node dies before.
 
-Of a volatile database, only copies of the latest generation count. So a node brings no stale records back if
-others recovered without it. If a recovery fails after some nodes have committed, their copies are the ones
-that count in the next.
+For a volatile database, only copies of the latest generation are merged. So a node brings no stale records
+back if others recovered without it. If a recovery fails after some nodes have committed, their copies are the
+ones that count in the next.
 
-Of any other database, one copy counts: see `sources`.
+For any other database, one copy is chosen: see `sources`.
 
 Many of Samba's volatile databases are empty on all nodes. These only get the new generation.
 
@@ -71,9 +71,8 @@ class Rebuild(ControlRound):
     """Rebuilds databases for a new generation on a set of nodes, this one included.
 
     generations: by node and database, the generation of the copy there. Copies without an entry always count,
-    as C daemons do not report generations. A node with an entry runs this program: it can be sent several
-    requests at once, even if they depend on each other.
-    left: by node, the databases of which its copy counts, as it was when that node was banned or stopped.
+    as C daemons do not report generations. A node with an entry runs ctdbpy, and accepts pipelined requests.
+    inactive: by node, the databases to merge as they were when that node was banned or stopped.
     remote: the copies of remote nodes. These nodes do not get the result; `generations` has them, too.
     """
 
@@ -94,7 +93,7 @@ class Rebuild(ControlRound):
         super().__init__(state, runner, routing, generation, limits)
         self._jobs = jobs
         self.sources = Sources(self, routing, histories, nodes)
-        #: For the copy of a banned or stopped node that wins: `limits` has too little time for a whole copy.
+        #: Pulls the winning copy from a banned or stopped node: `timeouts` is too short for that.
         self._patient = ControlRound(state, runner, routing, generation, side=0xFF)
         self._nodes = nodes
         self._others = [pnn for pnn in nodes if pnn != state.pnn]
@@ -109,7 +108,7 @@ class Rebuild(ControlRound):
     async def rehearse(self, pnn: int) -> None:
         """Let a joining node prove that it can work on its databases, while the others still serve.
 
-        A node that does not report generations is not asked. Raises Failed.
+        A node that does not report generations is not asked. Raises RecoveryError.
         """
         trials = []
         for db_id in self._generations.get(pnn, ()):
@@ -123,7 +122,7 @@ class Rebuild(ControlRound):
         await self.runner.gather("rehearse", trials)
 
     async def run(self, wanted: DatabaseToRebuild) -> int:
-        """Rebuild one database; returns its number of records. Raises Failed."""
+        """Rebuild one database; returns its number of records. Raises RecoveryError."""
         number = U32.pack(wanted.db_id)
         transaction = TransDb(wanted.db_id, self._generation).pack()
         await self._attach(wanted)
@@ -227,7 +226,7 @@ class Rebuild(ControlRound):
         for pnn in stale:
             if pnn not in self._told_stale:
                 self._told_stale.add(pnn)
-                text = f"node {pnn} brings stale copies, for example of database {db_id:#010x}"
+                text = f"node {pnn} has stale copies, for example of database {db_id:#010x}"
                 self.state.log(LogLevel.NOTICE, f"{text}: others recovered without it, so these do not count")
         return [pnn for pnn in nodes if pnn not in stale]
 
@@ -274,7 +273,7 @@ class Rebuild(ControlRound):
             (reply,) = await self.in_order(pnn, [(Control.PULL_LEFT_COPY, pull.request)], at_once=True)
             await pull.complete(reply)
         except Failed as failure:
-            text = f"what node {pnn} changed last in database {wanted.db_id:#010x} may be lost: {failure}"
+            text = f"the last changes of node {pnn} to database {wanted.db_id:#010x} may be lost: {failure}"
             self.state.log(LogLevel.WARNING, text)
         finally:
             pull.end()

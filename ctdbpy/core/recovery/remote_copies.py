@@ -18,9 +18,9 @@ from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.sites import RemoteCopies, RemoteCopy
 
-#: The leader gives a remote node up if nothing comes from it for this long, besides its extra time.
+#: The leader drops a remote node that sends nothing for this long, plus its RTT allowance.
 PATIENCE_S: Final = 3.0
-#: Most bytes of one node's records that the leader holds in memory.
+#: Maximum number of bytes of one node's records that the leader holds in memory.
 BYTES_MAX: Final = 1 << 30
 _BUFFER_HEAD: Final = struct.Struct("=II")
 
@@ -38,12 +38,12 @@ def is_volatile(copy: RemoteCopy) -> bool:
 
 
 def copies_in(reply: Reply, pnn: int) -> tuple[RemoteCopy, ...]:
-    """Decode a node's answer to STAND_BY. Raises Failed."""
+    """Decode a node's answer to STAND_BY. Raises RecoveryError."""
     return decode_reply(StructureCodec[RemoteCopies](RemoteCopies), reply, "its databases", pnn).entries
 
 
 async def fetch(asking: ControlRound, routing: Routing, pnn: int) -> Fetched:
-    """Have a remote node freeze its databases and send its volatile records. Raises Failed."""
+    """Have a remote node freeze its databases and send its volatile records. Raises RecoveryError."""
     buffers: dict[int, list[bytes]] = {}
     counts: Counter[int] = Counter()
     size = 0

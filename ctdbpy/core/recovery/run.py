@@ -81,13 +81,13 @@ class Recovery:
         self._wanting: set[int] = set()
 
     def wanted_by(self, pnn: int) -> None:
-        """A node asks for a recovery. It will refuse the end of the one under way."""
+        """A node asks for a recovery. It will refuse to complete the current one."""
         self._wanting.add(pnn)
 
     async def run(self, reason: str, lmasters: tuple[int, ...], seen: Mapping[int, int]) -> bool:
         """Recover the cluster. Returns False if a step failed; the nodes then stay in recovery mode.
 
-        lmasters: the nodes in the new map. seen: by pnn, the generation of each active node's present map.
+        lmasters: the nodes in the new map. map_generations: by pnn, that of each active node's current map.
         """
         state = self._state
         began_s = state.now_s
@@ -141,7 +141,7 @@ class Recovery:
             if lost := self._fencing.lost(state.membership.may_serve):
                 # A stopped or banned node was lost before it reported that its databases are frozen.
                 raise Failed(f"nodes {list(lost)} were lost during the recovery, and may still run")
-            # Before the freeze: a program may hold a record while it waits for the file system.
+            # Before the freeze: a client may hold a record while it waits for the file system.
             await self.storage.release_lost(nodes)
             await self._databases(rebuild, nodes, generation)
             await self._agreeing.change(rebuild, nodes)
@@ -172,7 +172,7 @@ class Recovery:
         return True
 
     def _find_fault(self, pnn: int, failure: Failed) -> None:
-        """Have a node wait if it was joining, or if its disk is full. Give ban credits to any other one."""
+        """Hold a node back if it was joining, or if its disk is full. Otherwise give it ban credits."""
         if failure.is_disk and self._returns.cannot_store(pnn, str(failure)):
             return
         if not (failure.is_own_fault and self._returns.spoilt(pnn, str(failure))):
@@ -234,7 +234,7 @@ class Recovery:
         is_freezing = any(each.freeze is Freeze.FREEZING for each in state.databases.values())
         if nodes == [state.pnn] and not state.hearing.was_ever_linked and not is_freezing:
             # This node has been alone since it started. So it owns every record, and there are no other
-            # copies to merge. A freeze that still waits for a program needs the timeouts of a rebuild.
+            # copies to merge. A freeze that still waits for a client needs the timeouts of a rebuild.
             # Only a copy that comes from disk needs a rebuild, which begins its next epoch.
             stored, ready = [], []
             for database in state.databases.values():
@@ -260,11 +260,11 @@ class Recovery:
     async def _rebuild_all(
         self, rebuild: Rebuild, nodes: list[int], wanted: list[DatabaseToRebuild]
     ) -> list[int]:
-        """Rebuild all databases at once, and return their numbers of records. Raises Failed.
+        """Rebuild all databases at once, and return their numbers of records. Raises RecoveryError.
 
-        No database may wait for another: a program that holds a record of one may need a record of any other.
-        If the recovery cannot give it that record any more, only the next one can. So this one is given up
-        without waiting for that program.
+        No database may wait for another: a client that holds a record of one may need a record of any other.
+        If the recovery cannot give it that record any more, only the next one can. So this one is aborted
+        without waiting for that client.
         """
         failures: list[Failed] = []
 
@@ -290,7 +290,7 @@ class Recovery:
             work.cancel()
 
     def _check_members(self, nodes: list[int]) -> None:
-        """Raises Overtaken if one of these nodes has left, or wants another recovery."""
+        """Raises RecoverySuperseded if one of these nodes has left, or wants another recovery."""
         state = self._state
         if state.recovery_wanted:
             raise Overtaken(f"another recovery is wanted: {state.recovery_wanted}", state.pnn)
@@ -303,7 +303,7 @@ class Recovery:
 
 
 def _union(maps: Mapping[int, Reply]) -> list[DatabaseToRebuild]:
-    """All databases that the nodes have. Raises Failed if two nodes have one as different kinds."""
+    """All databases that the nodes have. Raises RecoveryError if two nodes have one as different kinds."""
     holders: dict[int, list[int]] = {}
     kinds: dict[int, DbFlag] = {}
     for pnn, reply in maps.items():

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """In a recovery: finds the one copy of a persistent or replicated database that all nodes get.
 
-Each node keeps its own copy if that loses commits. The leader does so for nodes that have no histories.
+Each node saves its copy to a file if the winner lacks some of its commits. The leader does so for nodes that
+have no histories.
 
 Source: docs/decisions/024.
 """
@@ -69,14 +70,14 @@ class Sources:
     async def maps_of_inactive(self) -> dict[int, Reply]:
         """By pnn: the databases of banned or stopped nodes that may have the best copies.
 
-        Members with empty disks know of no database, and would otherwise make each one anew.
+        Members with empty disks know of no database, and would otherwise recreate each one.
         """
         call = partial(self._routing.call, opcode=Control.GET_DBMAP, timeout_s=INACTIVE_S)
         answers = {pnn: call(pnn) for pnn in self._inactive}
         return {pnn: reply for pnn, answer in answers.items() if (reply := await answer).is_good}
 
     async def choose(self, db_id: int) -> tuple[int, Copy]:
-        """The node whose copy wins, and that copy. The database is in a transaction. Raises Failed."""
+        """The node whose copy wins, and that copy. The database is in a transaction. Raises RecoveryError."""
         asking, number = self._asking, U32.pack(db_id)
         beside = {
             pnn: self._routing.call(pnn, Control.GET_COPY, number, timeout_s=INACTIVE_S)
@@ -104,11 +105,11 @@ class Sources:
         return best, copies[best]
 
     async def describe(self, pnn: int, db_id: int) -> Copy:
-        """The copy of one more node. Raises Failed."""
+        """The copy of one more node. Raises RecoveryError."""
         return _copy(pnn, (await self._asking.all([pnn], Control.GET_COPY, U32.pack(db_id)))[pnn])
 
     async def _pull(self, pnn: int, db_id: int) -> bytes:
-        """All records of a node as one rec_buffer; b"" if they are too many. Raises Failed."""
+        """All records of a node as one rec_buffer; b"" if they are too many. Raises RecoveryError."""
         asking = self._asking
         parts: list[bytes] = []
         count = size = 0
@@ -144,7 +145,7 @@ class Sources:
 
     async def _keep_if_lost(self, db_id: int, pnn: int, copy: Copy, winner: Copy, records: bytes) -> None:
         state, relation = self._asking.state, compare(copy, winner)
-        # If no node knows more than the numbers, these have to do.
+        # Without any history, fall back on the sequence numbers.
         seems_outdated = not winner.history.epochs and copy.content.number < winner.content.number
         if relation.is_loss and records and copy.content != winner.content and not seems_outdated:
             try:

@@ -39,12 +39,12 @@ class StaleCopies:
         if not self._why:
             return f"node {self._state.pnn} does not wait for newer databases"
         self._is_accepted = True
-        self._state.log(LogLevel.WARNING, f"going on with databases that may be stale: {asked_by}")
+        self._state.log(LogLevel.WARNING, f"continuing with databases that may be stale: {asked_by}")
         self._report("")
         return ""
 
     def settle(self) -> None:
-        """Forget the wait and the administrator's word when this node serves. Only a leader waits."""
+        """Reset the wait and the administrator's override when this node serves. Only a leader waits."""
         state = self._state
         self._is_accepted &= state.is_recovering
         if self._why and not (state.is_leader and state.is_recovering):
@@ -55,4 +55,4 @@ class StaleCopies:
             self._why = why
             self._state.trouble("stale databases", why)
             if why:
-                self._state.log(LogLevel.WARNING, f"{why}; to go on without, run 'ctdbctl db accept-stale'")
+                self._state.log(LogLevel.WARNING, f"{why}; to continue anyway, run 'ctdbctl db accept-stale'")

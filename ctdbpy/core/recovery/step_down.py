@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """If a leader's recoveries keep failing, it lets another node lead.
 
-It waits first, because many causes pass by themselves, and a node that makes recoveries fail is banned in the
+It waits first, because many causes are transient, and a node that makes recoveries fail is banned in the
 meantime (`membership.bans`). If all recoveries have failed at the same member, while others took part without
 failure, the leader bans that member. Otherwise the fault may be the leader's own, so it steps down. With only
 two active nodes it steps down first, and bans the other node if that does not help.
@@ -18,7 +18,7 @@ from ctdbpy.core.recovery.control_round import Failed
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.constants import Capability
 
-#: The leader acts when recoveries have failed for PATIENCE_S, and more often than FAILURES_MAX or the ban
+#: The leader acts when recoveries have failed for GRACE_PERIOD_S, and more often than FAILURES_MAX or the ban
 #: limit, whichever is lower.
 PATIENCE_S: Final = 10.0
 FAILURES_MAX: Final = 12

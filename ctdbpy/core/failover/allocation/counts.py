@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The deterministic allocation (nodes take turns) and the nondeterministic one (equal numbers of addresses).
+"""The deterministic allocation (round-robin) and the nondeterministic one (equal numbers of addresses).
 
 Source: docs/reference 7.17.
 """
@@ -18,7 +18,7 @@ _EXTRA_STEPS = 5
 
 
 def allocate_by_turns(table: Assignment) -> None:
-    """Deterministic: nodes take turns in the order of addresses, wherever the addresses are now.
+    """Deterministic: round-robin in address order, regardless of the current placement.
 
     Addresses with a home node go there. The result depends only on the home nodes and on which nodes are
     available. NoIPFailback is ignored.
@@ -36,7 +36,7 @@ def allocate_by_turns(table: Assignment) -> None:
 
 
 def allocate_evenly(table: Assignment) -> None:
-    """Nondeterministic: addresses without a node go to nodes with the fewest, then numbers are balanced."""
+    """Nondeterministic: addresses without a node go to nodes with the fewest, then the load is balanced."""
     table.unassign_unsuitable()
     owners.place_on_owners(table)
     _place_unassigned(table)
@@ -60,8 +60,8 @@ def _emptiest(table: Assignment, index: int, numbers: Counter[int]) -> int:
 def _even_out(table: Assignment) -> None:
     """Balance the numbers of addresses until nodes that can serve the same address differ by at most one.
 
-    Each step moves the first address of the fullest node, as upstream's does. Addresses that are not on their
-    owner come before all others.
+    Each step moves the first address of the most loaded node, as upstream's does. Addresses that are not on
+    their owner come before all others.
     """
     numbers, displaced = table.count(), owners.displaced(table)
 
@@ -69,7 +69,7 @@ def _even_out(table: Assignment) -> None:
         return index not in displaced, index
 
     holdings: dict[int, list[int]] = {}
-    # Numbers are compared among the nodes that could serve the same address. Many addresses share such a set.
+    # Loads are compared among the nodes that could serve the same address. Many addresses share such a set.
     sharers: dict[frozenset[int], None] = {}
     for index, pnn in enumerate(table.nodes):
         if pnn != NOWHERE:

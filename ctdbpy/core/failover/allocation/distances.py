@@ -23,7 +23,7 @@ class Distances:
 
     def __init__(self, keys: Sequence[int]) -> None:
         # Most addresses differ only in their last word. So the distance of the first three words is kept for
-        # each pair of different beginnings, not for each pair of addresses.
+        # each pair of distinct prefixes, not for each pair of addresses.
         self._lows = [key & _WORD for key in keys]
         self._highs = list(dict.fromkeys(_words(key >> 32) for key in keys))
         numbers = {high: number for number, high in enumerate(self._highs)}
@@ -43,14 +43,14 @@ class Distances:
         return sum(self.squares(index, others))
 
     def floor(self) -> int:
-        """A lower limit for the squared distance of any two of these addresses."""
+        """A lower bound for the squared distance of any two of these addresses."""
         columns = (*zip(*self._highs, strict=True), self._lows)
         return _SQUARES[
             sum(reduce(or_, (word ^ words[0] for word in words), 0).bit_length() for words in columns)
         ]
 
     def _high_bits(self, number: int) -> bytes:
-        """Compare one beginning (three words) with every other: the number of bits after the equal ones."""
+        """Compare one prefix (three words) with every other: the number of bits after the equal ones."""
         if number not in self._bits:
             first, second, third = self._highs[number]
             self._bits[number] = bytes(

@@ -5,7 +5,7 @@ The cost of an address on a node is the sum of its squared distances to the othe
 imbalance of a node is the sum of the squared distances over all pairs of its addresses. Addresses without a
 node go where their cost is lowest. Then nodes that had no address, or are to be rebalanced, get addresses
 from the most imbalanced nodes, as long as each move improves the balance. They get their own addresses first
-(`owners`), then those of absent nodes, and those of bystanders last.
+(`owners`), then those of absent nodes, and all others last.
 
 Upstream calculates all sums again in each step. Here each step only adds its changes, with the same results.
 Upstream's sums overflow at 32 bits, these do not: see docs/allocation.md.
@@ -69,7 +69,7 @@ class _Costs:
         self.cheapest: list[int] = []
 
     def fill(self, table: Assignment, distances: Distances, surcharges: dict[int, int]) -> Iterator[int]:
-        """Calculate all costs, in slices. A node's surcharge is added to each cost in its column."""
+        """Calculate all costs, in slices. A node's offset is added to each cost in its column."""
         rows, pnns = self.rows, self.pnns
         by_column = [[surcharges.get(pnn, 0)] * len(rows) for pnn in pnns]
         for index, pnn in enumerate(table.nodes):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Failback that spares bystanders: a node that returns gets its own addresses, and only as balance needs.
+"""Minimal failback: a returning node gets its own addresses back, and only as many as the balance needs.
 
 The *owner* of an address is the node that has it, or that had to give it up and has not returned yet
 (`Rules.owners`). Nothing here changes a table in which every address is on its owner, or has none.
@@ -28,7 +28,7 @@ def place_on_owners(table: Assignment) -> None:
 
 
 def give_back(table: Assignment, targets: Container[int]) -> None:
-    """Move addresses back to these owners, from the fullest nodes first, while that evens out the numbers."""
+    """Move addresses back to these owners, from the most loaded nodes first, while the balance improves."""
     claims: dict[int, dict[int, list[int]]] = {}
     for index, owner in displaced(table).items():
         holder = table.nodes[index]
@@ -48,7 +48,7 @@ def give_back(table: Assignment, targets: Container[int]) -> None:
 
 
 def short_of_addresses(table: Assignment, pnns: Iterable[int]) -> set[int]:
-    """Those of these nodes that could serve an address of a node that has at least two more."""
+    """The nodes in `pnns` that could take an address from a node with at least two more addresses."""
     numbers = table.count()
     groups = {(pnn, address.available_on) for pnn, address in zip(table.nodes, table.addresses, strict=True)}
     return {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The addresses and rules that an allocation is given, and the table that it works on."""
+"""The inputs of an allocation, and its working table."""
 
 from __future__ import annotations
 
@@ -52,9 +52,9 @@ class Rules:
         no_takeover: NoIPTakeover: an address without a node gets none.
         no_failback: NoIPFailback: an address never leaves a node that can serve it. Ignored by DETERMINISTIC.
         rebalance: Nodes to which addresses may move although they have some already. Only for LCP2.
-        homes: Home nodes by IP address. Only for DETERMINISTIC; nodes take turns for all other addresses.
+        homes: Home nodes by IP address. Only for DETERMINISTIC; the rest is assigned round-robin.
         owners: By IP address, the node that has it or had to give it up. Ignored by DETERMINISTIC.
-        hindrances: Why nodes may not serve addresses, in words that fit "node 2 is ...".
+        unavailable_reasons: Why nodes may not serve addresses, as a phrase that completes "node 2 is ...".
     """
 
     nodes: int
@@ -69,7 +69,7 @@ class Rules:
 
 @lru_cache(maxsize=1 << 14)
 def key_of(ip: str) -> int:
-    """The address as a number of 128 bits, for order and distances.
+    """The address as a 128-bit integer, for sorting and distances.
 
     An IPv4 address is in the last 32 bits.
     """
@@ -79,8 +79,8 @@ def key_of(ip: str) -> int:
 class Assignment:
     """The addresses, and the node that each of them has at this point of the allocation.
 
-    The highest address comes first, as with upstream, because the order decides ties. `causes` says why an
-    address had to leave its node, `choices` why it got the new one.
+    The highest address comes first, as with upstream, because the order decides ties. `leave_reasons` says
+    why an address had to leave its node, `place_reasons` why it got the new one.
     """
 
     def __init__(self, addresses: Iterable[Address], rules: Rules) -> None:
@@ -129,7 +129,7 @@ class Assignment:
         ]
 
     def hindrance(self, address: Address, pnn: int) -> str:
-        """Why a node cannot serve an address, in words that fit "node 2 is ..."."""
+        """Why a node cannot serve an address, as a phrase that completes "node 2 is ..."."""
         if pnn in self.rules.hindrances:
             return self.rules.hindrances[pnn]
         return "unable to serve it now" if pnn in address.known_by else "not configured for it"
