@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Works out what a cluster file means for one node, and which of its nodes this host is."""
+"""Derives the settings of one node from a cluster file, and finds out which node this host is."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _OF_THE_HOST: Final = (read_command, read_directory, read_script, read_log_locat
 
 
 def settings_for(file: ClusterFile, node: ClusterNode, etc: Path) -> Settings:
-    """The settings for `node`, which is this host. Raises ConfigError that lists all wrong values."""
+    """The settings for `node`, which is this host. Raises ConfigError that lists all invalid values."""
     problems = [
         problem
         for other in file.nodes
@@ -97,7 +97,7 @@ def own_node(file: ClusterFile, own: Path, is_ours: Callable[[str], bool] | None
 def _read(
     source: str, given: Iterable[Given], etc: Path, *, is_here: bool
 ) -> tuple[dict[str, Value], list[str]]:
-    """The values by field of `Settings`, and the problems. Later entries of `given` win."""
+    """The values by field of `Settings`, and the problems. Later entries win."""
     values: dict[str, Value] = {}
     problems: list[str] = []
     for each in _last(given):

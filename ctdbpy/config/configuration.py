@@ -36,7 +36,7 @@ class Configuration:
 
     paths: Include the directories from the settings. port: TCP port of the node links. quorum: Never AUTO.
     warnings: To be logged once the log is open. cluster: The cluster file, None if upstream's files are used.
-    fences: By node: the devices that can switch it off.
+    fences: By node: the devices that can fence it.
     script_options: Those of the cluster file. None with upstream's files: event scripts read these directly.
     """
 
@@ -64,7 +64,7 @@ def load(paths: Paths, *, number: int | None = None) -> Configuration:
 
     number: This host's number in the cluster file, if it is known.
 
-    Wrong tunables in upstream's files are only warnings. Raises ConfigError that lists all other mistakes.
+    Invalid tunables in upstream's files are only warnings. Raises ConfigError that lists all other errors.
     """
     text = read_text(paths.cluster)
     if text is None:
@@ -90,7 +90,7 @@ def load_cluster(text: str, source: str, paths: Paths, *, number: int | None = N
 
 
 def cluster_problems(text: str, source: str, paths: Paths) -> list[str]:
-    """All mistakes in a cluster file as seen from this host, even if some of them hide others."""
+    """All errors in a cluster file as seen from this host, even if some of them hide others."""
     from ctdbpy.config.yaml.reader import read_what_is_right
 
     try:
@@ -122,7 +122,7 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
     if remote and quorum is Quorum.NONE:
         raise ConfigError(
             f"cannot load the settings: {file.source}: with 'quorum: none' both sites would serve when the "
-            "line between them is cut; remove it"
+            "WAN link fails; remove it"
         )
     if problem := cluster_fence_problem(file, node, settings, quorum):
         raise ConfigError(f"cannot load the settings: {file.source}:{problem}")
@@ -164,7 +164,7 @@ def _read_cluster(text: str, source: str) -> ClusterFile:
 
 
 def load_files(paths: Paths) -> Configuration:
-    """Read upstream's files. Raises ConfigError that lists all mistakes in all of them."""
+    """Read upstream's files. Raises ConfigError that lists all errors in all of them."""
     files = UpstreamFiles(paths)
     if files.mistakes:
         raise ConfigError("\n".join((*files.mistakes, *files.tunable_warnings)))
@@ -188,7 +188,7 @@ def load_files(paths: Paths) -> Configuration:
 
 
 def host_problems_of_files(files: UpstreamFiles) -> Iterator[str]:
-    """`host_problems` for the valid lines of upstream's files that have mistakes."""
+    """`host_problems` for the valid lines of upstream's files that have errors."""
     if problem := lock_problem(files.settings.lock or ""):
         option = "recovery lock" if files.settings.cluster_lock is None else "cluster lock"
         yield f"{place_of(files.paths.conf, 'cluster', option)}: {problem}"
@@ -196,13 +196,13 @@ def host_problems_of_files(files: UpstreamFiles) -> Iterator[str]:
 
 
 def host_problems(configuration: Configuration) -> tuple[str, ...]:
-    """Mistakes that only this host can detect: an unusable cluster lock, and missing interfaces."""
+    """Errors that only this host can detect: an unusable cluster lock, and missing interfaces."""
     source = configuration.public_addresses_source
     return (*_lock_problems(configuration), *_interface_problems(configuration.public_addresses, source))
 
 
 def host_warnings(configuration: Configuration) -> tuple[str, ...]:
-    """Possible mistakes that only this host can detect: a lock file on a disk that other hosts cannot see."""
+    """Possible errors that only this host can detect: a lock file on a disk that other hosts cannot see."""
     lock = configuration.settings.lock or ""
     mount = own_disk(lock)
     if mount is None or sum(not node.deleted for node in configuration.nodes) < 2:
@@ -260,12 +260,12 @@ def _unread(paths: Paths, source: str) -> Iterator[str]:
     if paths.script_options.exists():
         yield (
             f"'{paths.script_options}' overrides 'services' in {name}: "
-            "take it over with 'ctdbctl config import', then move it away"
+            "import it with 'ctdbctl config import', then move it away"
         )
 
 
 def _site_warnings(file: ClusterFile, quorum: Quorum) -> Iterator[str]:
-    """Warnings for clusters over several sites: what a cut line between them would stop, or move too far."""
+    """Warnings for multi-site clusters: risks if the WAN link fails, and addresses that change site."""
     main = file.at_site(file.home_site)
     nodes = [node for node in file.nodes if not node.deleted]
     if not file.home_site or len(main) == len(nodes):
@@ -296,7 +296,7 @@ def _unprotected(nodes: tuple[NodeAddress, ...], quorum: Quorum) -> list[str]:
         return []
     return [
         (
-            "nothing keeps both sides of a split cluster from serving: set '[cluster] cluster lock', or from "
+            "nothing prevents split brain: set '[cluster] cluster lock', or from "
             "three nodes up '[cluster] quorum = majority'"
         )
     ]

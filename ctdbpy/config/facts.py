@@ -98,7 +98,7 @@ def setting_text(settings: Settings, field: str) -> str:
 
 
 def is_shared(name: str) -> bool:
-    """True if it does harm when nodes differ in this fact."""
+    """True if this fact must be the same on all nodes."""
     return name in _SHARED or name == FILES or name.startswith((NODE, HOME, TUNABLE, FENCE))
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Which devices can switch off which node, and whether the configuration allows fencing at all."""
+"""Which devices can fence which node, and whether the configuration allows fencing at all."""
 
 from __future__ import annotations
 

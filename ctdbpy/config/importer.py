@@ -36,7 +36,7 @@ from ctdbpy.wire.tunables import OWN_TUNABLES, PAUSE_TOLERANCE_MAX_S, TUNABLES, 
 _Key = TypeVar("_Key")
 _Value = TypeVar("_Value")
 
-#: Settings that name a script in the configuration directory. Only the file name is taken over.
+#: Settings that name a script in the configuration directory. Only the file name is imported.
 _SCRIPTS: Final = ("lock_debug_script", "event_debug_script")
 _ABOUT_A_LINE: Final = re.compile(r":\d+'?: ")
 
@@ -50,7 +50,7 @@ class Imported:
 
     @property
     def left_out(self) -> tuple[str, ...]:
-        """Notes about lines that were not taken over although they may have had an effect."""
+        """Notes about lines that were not imported although they may have had an effect."""
         return tuple(
             note
             for note in self.notes
@@ -59,17 +59,17 @@ class Imported:
 
 
 def import_files(paths: Paths, source: str) -> Imported:
-    """Convert the files of this node, for all nodes. Raises ConfigError if something cannot be taken over."""
+    """Convert the files of this node, for all nodes. Raises ConfigError if something cannot be imported."""
     return _converted({None: paths}, source, None)
 
 
 def import_nodes(directories: Mapping[int | None, Paths], source: str, base: Path | None = None) -> Imported:
-    """Convert the files of several nodes. The patience that they ask of ctdbd becomes PauseTolerance.
+    """Convert the files of several nodes. Their keepalive timeout for ctdbd becomes PauseTolerance.
 
     directories: The files of each node by its number. The key None stands for files that apply to all nodes.
     base: The value of $CTDB_BASE in the files, if the directories are copies.
 
-    Raises ConfigError if the files have mistakes, cannot be taken over or belong to different clusters.
+    Raises ConfigError if the files have errors, cannot be imported or belong to different clusters.
     """
     imported = _converted(directories, source, base)
     file = imported.file
@@ -108,14 +108,12 @@ def _converted(directories: Mapping[int | None, Paths], source: str, base: Path 
     listed = first.nodes
     for number, each in read.items():
         if each.nodes != listed:
-            raise ConfigError(
-                f"cannot take over the nodes: the list of node {number} differs from the others"
-            )
+            raise ConfigError(f"cannot import the nodes: the list of node {number} differs from the others")
     live = {node.pnn for node in listed if not node.deleted}
     if None not in read and live != read.keys():
         given = ", ".join(map(str, sorted(number for number in read if number is not None)))
         raise ConfigError(
-            f"cannot take over nodes {given}: the nodes files list {', '.join(map(str, sorted(live)))}; "
+            f"cannot import nodes {given}: the nodes files list {', '.join(map(str, sorted(live)))}; "
             "give the directory of each"
         )
     settings, own_settings = _in_common({number: dict(_settings(each)) for number, each in read.items()})
@@ -123,7 +121,7 @@ def _converted(directories: Mapping[int | None, Paths], source: str, base: Path 
         for (section, option), value in own.items():
             if option in AT_THE_TOP:
                 raise ConfigError(
-                    f"cannot take over '[{section}] {option}': it is '{value}' on node {number} and not on "
+                    f"cannot import '[{section}] {option}': it is '{value}' on node {number} and not on "
                     "others; make it the same on all nodes first"
                 )
     tunables, own_tunables = _in_common({number: dict(_tunables(each)) for number, each in read.items()})
@@ -137,7 +135,7 @@ def _converted(directories: Mapping[int | None, Paths], source: str, base: Path 
     if different is not None:
         script, name = next(iter(own_services[different]))
         raise ConfigError(
-            f"cannot take over the script options: '{name}' of '{script}' differs on node {different}; "
+            f"cannot import the script options: '{name}' of '{script}' differs on node {different}; "
             "script options are the same on all nodes"
         )
     file = ClusterFile(
@@ -166,14 +164,14 @@ def _load(paths: Paths, old: OldVariables) -> Configuration:
     settings, tunables = old.into(configuration.settings, configuration.tunables)
     warnings = configuration.warnings
     if old.files:
-        # The old values are taken over here. So only warnings about lines of the other files still hold.
+        # The old values are imported here. So only warnings about lines of the other files still hold.
         warnings = tuple(text for text in warnings if _ABOUT_A_LINE.search(text))
     return replace(configuration, settings=settings, tunables=tunables, warnings=warnings)
 
 
 def _old_notes(old: Mapping[int | None, OldVariables]) -> Iterator[str]:
     for each in old.values():
-        yield from (f"'{path}' is from before Samba 4.9: its values are taken over" for path in each.files)
+        yield from (f"'{path}' is from before Samba 4.9: its values are imported" for path in each.files)
         yield from each.left_out
         for script in each.scripts:
             yield f"a service was managed: run 'ctdbctl script enable {script}' on each node"

@@ -21,7 +21,7 @@ def read_keys(path: Path) -> tuple[ClusterKey, ...]:
     Raises ConfigError if the file cannot be read, or if another user than root may have read or written it.
     """
     try:
-        # O_NONBLOCK: a pipe with this name must not hold up the daemon.
+        # O_NONBLOCK: a pipe with this name must not block the daemon.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     except FileNotFoundError:
         check_link(path)

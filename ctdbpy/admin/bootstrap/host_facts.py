@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What `ctdbctl cluster init` wants to know of each host, found on that host. Nothing is changed."""
+"""Collects the facts that `ctdbctl cluster init` needs. Runs on each host, and changes nothing."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class Wanted:
 
 
 def mark_path(paths: Paths) -> Path:
-    """This file is there from the first change of `cluster init` until the new cluster is healthy."""
+    """A marker file. It exists from the first change of `cluster init` until the new cluster is healthy."""
     return paths.cluster.with_name("cluster-init.unfinished")
 
 
@@ -142,7 +142,7 @@ def _default_route() -> str:
 
 
 def problems(paths: Paths, wanted: Wanted) -> Iterator[str]:
-    """Why this host cannot be a node of the wanted cluster, each with its repair."""
+    """Why this host cannot be a node of the planned cluster, each with its repair."""
     is_same = has_files(paths, wanted)
     if not is_same:
         taken = _old_databases(paths) if mark_path(paths).exists() else why_taken(paths)
@@ -169,7 +169,7 @@ def problems(paths: Paths, wanted: Wanted) -> Iterator[str]:
 
 
 def has_files(paths: Paths, wanted: Wanted) -> bool:
-    """True if the wanted files are there already."""
+    """True if the planned files exist already."""
     try:
         text = read_text(paths.cluster)
         ids = [key.id for key in read_keys(paths.cluster_key)]
@@ -193,18 +193,18 @@ def _port_problems(address: str, port: int) -> Iterator[str]:
 
 
 def _present_addresses(configuration: Configuration) -> Iterator[str]:
-    """Public addresses that the host has already. The daemon has to put them, and to remove them."""
+    """Public addresses that the host has already. Only the daemon may add and remove them."""
     for each in configuration.public_addresses:
         if interface := interface_of(each.address):
             yield (
-                f"public address {each.address} is on '{interface}' already; take it out of the host's "
+                f"public address {each.address} is on '{interface}' already; remove it from the host's "
                 f"network configuration, then run 'ip address del {each.address}/{each.prefix} dev "
                 f"{interface}'"
             )
 
 
 def _probe(path: str) -> str:
-    """Look at a file that another host holds a lock on."""
+    """Try to lock a file that another host has locked. Returns the problem, or "" if the lock is refused."""
     directory = os.path.dirname(path)
     try:
         with open(path, "r+b") as file:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Works out the cluster file of a new cluster from an administrator's answers and what its hosts report.
+"""Builds the cluster file of a new cluster from an administrator's answers and what its hosts report.
 
-Nothing here asks a host or a person: `cluster_init` does that, and `new_host` collects the reports.
+This module does no I/O. `host_facts` collects the reports.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ctdbpy.errors import ConfigError
 
 #: The file's name in messages about answers.
 SOURCE: Final = "cluster.yaml"
-#: Where the lock is proposed, below the mount point of the cluster file system.
+#: The proposed cluster lock, relative to the mount point of the cluster file system.
 LOCK: Final = ".ctdb/lock"
 _LETTER: Final = re.compile("[A-Za-z]")
 
@@ -42,7 +42,7 @@ class Interface:
 
 @dataclass(frozen=True, slots=True)
 class HostReport:
-    """What a host says about itself.
+    """Facts about a host. They are sent between hosts as JSON.
 
     taken: why it cannot become a node of a new cluster, "" if it can. is_unfinished: an earlier run has
     written files there, but has not finished. wall_us: its clock. mounts: its cluster file systems.
@@ -59,7 +59,7 @@ class HostReport:
 
     @classmethod
     def from_data(cls, data: Mapping[str, Any]) -> HostReport:
-        """The report that `asdict` and JSON have made a tree of."""
+        """Build a report from its JSON data."""
         interfaces = tuple(
             Interface(each["name"], tuple(each["addresses"]), each["has_default"])
             for each in data["interfaces"]
@@ -69,7 +69,7 @@ class HostReport:
 
 @dataclass(frozen=True, slots=True)
 class NewNode:
-    """A node as it was named: a private address, and a name unless the host's own is to be used."""
+    """A node as the administrator gave it. Without a name, the host name is used."""
 
     address: str
     name: str = ""
@@ -77,9 +77,9 @@ class NewNode:
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """What an administrator decides. interfaces: for the public addresses; empty: those that fit.
+    """What an administrator decides. interfaces: for the public addresses; empty to detect them.
 
-    lock: "" for none. quorum: "" for the usual one. pause_tolerance_s: None to leave it out of the file.
+    lock: "" for none. quorum: "" for the default. pause_tolerance_s: None to leave it out of the file.
     """
 
     addresses: tuple[str, ...] = ()
@@ -96,7 +96,7 @@ class Answers:
 def private_addresses(report: HostReport) -> list[str]:
     """Addresses of a host that may be its private one, the likeliest first.
 
-    A private network usually has no way out, and addresses that the internet does not know.
+    A private network usually has no default route, and uses a private address range.
     """
     found = [(each, one.ip) for each in report.interfaces for one in each.networks()]
     found.sort(key=lambda pair: (pair[0].has_default, not pair[1].is_private, pair[1].version))
@@ -137,7 +137,7 @@ def missing_mounts(reports: Mapping[str, HostReport]) -> Iterator[str]:
 
 
 def without_place(problem: str) -> str:
-    """A problem of the cluster file without its line: the administrator has not seen the file yet."""
+    """Remove file name and line from a message: the administrator has not seen the file yet."""
     return re.sub(rf"^(cannot \w+ the [\w ]+: )?{SOURCE}:\d+: ", "", problem)
 
 
@@ -169,7 +169,7 @@ def cluster_file(
             raise ConfigError(f"cannot use '{twice}' for two nodes: each has its own name and address")
     names = [node.name or report.name for node, report in zip(nodes, reports, strict=True)]
     members = tuple(
-        # Two hosts may call themselves by the same name. Such nodes have no name.
+        # Two hosts may have the same host name. Such nodes have no name.
         ClusterNode(number, node.address, name if node.name or names.count(name) == 1 else "")
         for number, (node, name) in enumerate(zip(nodes, names, strict=True))
     )
@@ -226,7 +226,7 @@ def fitting(report: HostReport, address: str, private: Iterable[str] = ()) -> tu
 
 
 def _with_prefix(text: str, reports: Iterable[HostReport]) -> tuple[str, int]:
-    """A public address and its prefix length, if necessary that of the hosts' network. Raises ConfigError."""
+    """Parse ADDRESS[/BITS]. The default prefix length is that of the hosts' network. Raises ConfigError."""
     address = parse_address(text)
     if address is not None:
         for report in reports:

@@ -95,7 +95,7 @@ def fence_notes(paths: Paths, file: Path | None) -> list[str]:
 
 
 def _rated(text: str) -> Finding:
-    """A warning of the daemon. It counts as a mistake if a line has no effect."""
+    """A warning of the daemon. It counts as an error if a line has no effect."""
     return error(text) if " is ignored" in text else warning(text)
 
 
@@ -150,7 +150,7 @@ def _fence_secrets(configuration: Configuration) -> Iterator[str]:
             try:
                 secret = read_secret(Path(path), f"the {name} of a fence device")
                 if secret != secret.strip():
-                    yield f"the {name} in '{path}' begins or ends with a blank, which counts as a part of it"
+                    yield f"the {name} in '{path}' begins or ends with a space, which counts as a part of it"
             except ConfigError as wrong:
                 yield str(wrong)
 

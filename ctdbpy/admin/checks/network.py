@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Why nodes do not hear each other: the port that cannot be reached, and the firewall rule that blocks it."""
+"""Diagnoses why nodes cannot reach each other: probes the port, and finds firewall rules that block it."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def unreachable(own: str, address: str, port: int) -> str:
             )
     except TimeoutError:
         return (
-            f"TCP port {port} of {address} does not answer within {PROBE_S:g} s: the host is off, or a "
+            f"TCP port {port} of {address} does not answer within {PROBE_S:g} s: the host is down, or a "
             "firewall there or on the way drops it; run 'ctdbctl config check' there, it names the rule"
         )
     except ConnectionRefusedError:
@@ -73,7 +73,7 @@ def interface_of(address: str) -> str:
 
 
 def firewall_problems(port: int, interface: str = "", protocols: Sequence[str] = ("tcp", "udp")) -> list[str]:
-    """Find rules of this host's packet filter that keep other nodes from the port.
+    """Find rules of this host's packet filter that block the port for other nodes.
 
     interface: Where packets of other nodes arrive, "" if that is not known.
 
@@ -94,13 +94,13 @@ def firewall_problems(port: int, interface: str = "", protocols: Sequence[str] =
             for each in _nft(program, "table", table["family"], table["name"])
         ]
         return [
-            f"the firewall of this host keeps other nodes from {protocol.upper()} port {port}: {blocked}"
+            f"the firewall of this host blocks {protocol.upper()} port {port}: {blocked}"
             for protocol in protocols
             for blocked in blocking_rules(ruleset, Packet(protocol, port, interface))
         ]
     except (KeyError, TypeError, ValueError, AttributeError) as wrong:
         raise HostError(
-            f"cannot look at the firewall: 'nft' lists it in a form that is not known: {wrong}"
+            f"cannot inspect the firewall: the output of 'nft' has an unknown format: {wrong}"
         ) from wrong
 
 
@@ -110,10 +110,10 @@ def _nft(program: str, *what: str) -> list[Mapping[str, Any]]:
             [program, "-j", "list", *what], capture_output=True, timeout=_NFT_S, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as wrong:
-        raise HostError(f"cannot look at the firewall: {wrong}") from wrong
+        raise HostError(f"cannot inspect the firewall: {wrong}") from wrong
     if done.returncode != 0:
         said = done.stderr.decode(errors="replace").strip()
-        raise HostError(f"cannot look at the firewall: 'nft' ended with status {done.returncode}: {said}")
+        raise HostError(f"cannot inspect the firewall: 'nft' exited with status {done.returncode}: {said}")
     listed: list[Mapping[str, Any]] = json.loads(done.stdout)["nftables"]
     return listed
 
@@ -234,7 +234,7 @@ def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
 
 
 def _comes_by(right: Any, interface: str) -> bool | None:
-    """Whether the packet comes by an interface that a rule names, perhaps as "eth*"."""
+    """Whether the packet arrives on an interface that a rule names, perhaps as "eth*"."""
     if right == "lo":
         return False  # Nodes do not talk over the loopback.
     if not interface:

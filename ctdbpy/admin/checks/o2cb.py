@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What an administrator of OCFS2 should know, and what its own tools do not say."""
+"""Checks OCFS2's cluster stack o2cb for problems that its own tools do not report."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ from ctdbpy.errors import ConfigError, HostError
 _KERNEL: Final = Path("/proc/sys/kernel")
 _FSTAB: Final = Path("/etc/fstab")
 _FOR_EVER: Final = float("inf")
-_REPAIR: Final = "'ctdbctl o2cb configure' mends it"
+_REPAIR: Final = "'ctdbctl o2cb configure' fixes it"
 
 
 def threshold_notes(threshold: int, disks: Iterable[Wait]) -> Iterator[str]:
-    """Disks that may be silent for longer than this threshold allows."""
+    """Disks that may stall for longer than this threshold allows."""
     limit_s = o2cb.limit_s(threshold)
     for disk in disks:
         if disk.covered_s >= limit_s:
             yield (
                 f"disk {disk.disk} may be silent for {disk.covered_s:g} s while a path is repaired "
                 f"({disk.parts}), but this host resets itself after {limit_s} s: choose a heartbeat dead "
-                f"threshold of at least {o2cb.threshold_for(disk.covered_s)}, or shorten the times of iSCSI "
-                "and multipath"
+                f"threshold of at least {o2cb.threshold_for(disk.covered_s)}, or shorten the timeouts of "
+                "iSCSI and multipath"
             )
         if disk.queue_s == _FOR_EVER:
             yield (
@@ -52,15 +52,15 @@ def link_note(count: int) -> str:
     return (
         f"if only the link between two of the {count} nodes breaks, both still reach enough others: no node "
         "resets itself, and file operations on all nodes hang until the link is back or one of the two is "
-        "switched off. Give OCFS2 a bonded link; 'ctdbctl why' names a broken one"
+        "powered off. Give OCFS2 a bonded link; 'ctdbctl why' names a broken one"
     )
 
 
 def panic_notes(kernel: Path = _KERNEL) -> Iterator[str]:
-    """A node that stops with a kernel panic has to start again by itself."""
+    """A node that stops with a kernel panic has to reboot by itself."""
     wanted = {
         "panic": ("after a panic this host stays down", 30),
-        "panic_on_oops": ("after an oops it hangs on", 1),
+        "panic_on_oops": ("after an oops it may hang", 1),
     }
     missing = {}
     for name, (why, value) in wanted.items():
@@ -75,7 +75,7 @@ def panic_notes(kernel: Path = _KERNEL) -> Iterator[str]:
 
 
 def port_notes(cluster: StackCluster) -> Iterator[str]:
-    """Rules of this host's firewall that keep the other nodes of OCFS2 from it."""
+    """Rules of this host's firewall that block the other OCFS2 nodes."""
     own = own_node(cluster)
     if own is not None:
         yield from firewall_problems(own.port, interface_of(own.address), ("tcp",))
@@ -165,7 +165,7 @@ def _cluster(cluster: StackCluster, nodes: list[NodeAddress]) -> Iterator[Findin
         if node.address not in known and node.name.lower() not in known:
             title = f"node {node.pnn} ({node.name or node.address})"
             yield warning(
-                f"{where}: {title} of this cluster is no node of OCFS2: it cannot mount the file system"
+                f"{where}: {title} of this cluster is not an OCFS2 node: it cannot mount the file system"
             )
     try:
         yield from (error(f"OCFS2: {text}") for text in port_notes(cluster))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Which side decides that a lost node is fenced: ctdbpyd, or Pacemaker on the same hosts. Never both."""
+"""Checks that either ctdbpyd or Pacemaker decides to fence a lost node, but never both."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def pacemaker_decides() -> bool | None:
 def fence_deciders(
     fences: Iterable[tuple[int, Levels]], decides: bool | None
 ) -> tuple[list[Finding], list[str]]:
-    """Mistakes, and a note that names the side that decides. decides: the answer of `pacemaker_decides`."""
+    """Errors, and a note that names the side that decides. `stonith_enabled` is None without Pacemaker."""
     devices = [device for _pnn, levels in fences for level in levels for device in level]
     waiting = [device for device in devices if _is(device, WAITS)]
     others = [device for device in devices if not _is(device, WAITS)]
@@ -49,7 +49,7 @@ def fence_deciders(
         text = (
             f"fence: '{waiting[0].target}' waits for Pacemaker, which fences no nodes (stonith-enabled=false)"
         )
-        return [error(f"{text}: use {FENCES}, or switch Pacemaker's fencing on")], []
+        return [error(f"{text}: use {FENCES}, or enable fencing in Pacemaker")], []
     if others and decides:
         both = f"both Pacemaker and ctdbpyd decide which nodes are fenced, the latter by '{others[0].title}'"
         return [

@@ -13,9 +13,9 @@ from ctdbpy.config.importer import keepalive_tolerance_s
 from ctdbpy.config.schema.fence_devices import Kind
 from ctdbpy.wire.timeouts import extended
 
-#: The value that is proposed. A dead host's clients wait as much longer, and ctdbd has them wait 25 s.
+#: Failover after the loss of a host takes this much longer. For comparison: ctdbd takes 25 s.
 PROPOSED_S: Final = 10
-#: If heartbeats may be missing for less than this, nobody has prepared the cluster for pauses.
+#: A heartbeat timeout below this means that the cluster was not tuned for pauses.
 _IMPATIENT_MS: Final = 2000
 
 _HYPERVISOR_FLAG: Final = re.compile(r"^flags\s*:.* hypervisor\b", re.MULTILINE)

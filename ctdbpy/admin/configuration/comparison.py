@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Compares the configurations of nodes: different settings, clocks that differ, mistakes that they report."""
+"""Compares the configurations of nodes: different settings, clocks that differ, errors that they report."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ CHANGES_TOLD: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A mistake that has to be corrected (`error`), or a hint (`warning`)."""
+    """An error that has to be corrected (`error`), or a hint (`warning`)."""
 
     level: str
     text: str
@@ -48,7 +48,7 @@ def warning(text: str) -> Finding:
 
 
 def troubles(connection: Connection) -> Iterator[Finding]:
-    """Troubles that the nodes report themselves, such as an interface without a link."""
+    """Warnings that the nodes report themselves, such as an interface without a link."""
     reply = connection.control(Control.GET_REASONS, UNKNOWN_PNN)
     if reply.status == 0:
         report: ReasonReport = decode_reply(Control.GET_REASONS, reply.data)
@@ -101,9 +101,9 @@ def clock_ahead_s(wall_us: int, began_us: int, ended_us: int) -> float:
 def mistakes(
     reports: Mapping[int, ConfigurationReport], said: Collection[str], file: Path | None
 ) -> Iterator[Finding]:
-    """Mistakes that nodes find in the files. Nodes with the same mistake share a finding.
+    """Errors that nodes find in the files. Nodes with the same error share a finding.
 
-    Mistakes that are already in `said` are left out.
+    Errors that are already in `said` are left out.
     """
     by_line: dict[tuple[bool, str], list[int]] = {}
     for pnn, report in reports.items():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Puts a change of the configuration on trial, and confirms it only if the cluster still serves.
+"""Commit-confirm for the configuration: a change is confirmed only if the cluster still serves.
 
 Each node rolls the change back by itself unless it gets the confirmation (`core.configuration.rollback`).
 """
@@ -29,13 +29,13 @@ MARGIN_S: Final = 5
 
 
 class Trial:
-    """One change on some nodes.
+    """A change that the nodes roll back unless it is confirmed before a deadline.
 
     unguarded: Nodes that take no part: their release is older, or they accept no change over a plain link.
     """
 
     def __init__(self, cluster: Cluster, nodes: Collection[int], limit_s: int) -> None:
-        """Begin the trial for `limit_s`. Raises ClientError if another one is under way."""
+        """Start the rollback timer of `limit_s`. Raises ClientError if another change is unconfirmed."""
         self._cluster = cluster
         self._id = 1 + secrets.randbelow(0xFFFFFFFF)
         self._nodes: list[int] = []
@@ -55,21 +55,21 @@ class Trial:
 
     @property
     def was_serving(self) -> bool:
-        """False if the change may be a repair. It cannot stop a service that was not there."""
+        """Whether the cluster served before the change. If not, the change may be a repair."""
         return judge(self._before).level is not Level.ERROR
 
     @property
     def left_s(self) -> float:
-        """Seconds until the trial is over."""
+        """Seconds until the deadline."""
         return self._until_s - time.monotonic()
 
     def extend(self, limit_s: int) -> list[str]:
-        """Let the trial end `limit_s` from now. Returns what went wrong."""
+        """Move the deadline to `limit_s` from now. Returns the errors."""
         self._until_s = time.monotonic() + limit_s
         return self._tell(TrialStep.EXTEND, limit_s + MARGIN_S)
 
     def watch(self, calm_s: float = CALM_S) -> str:
-        """Wait until the cluster has served as before for `calm_s`. If the trial ends first, say why not."""
+        """Wait until the cluster has served as before for `calm_s`. At the deadline, return why not."""
         harm = "the nodes did not answer in time"
         calm_since_s: float | None = None
         generation: int | None = None
@@ -80,7 +80,7 @@ class Trial:
             found = harm_between(self._before, _look(self._cluster))
             last, generation = generation, self._cluster.connection.ask(Control.GETVNNMAP).generation
             if found or last not in (None, generation):
-                harm, calm_since_s = found or "one recovery follows the other", None
+                harm, calm_since_s = found or "recoveries keep repeating", None
             elif calm_since_s is None:
                 calm_since_s = now_s
             return (calm_since_s is not None and now_s - calm_since_s >= calm_s) or None
@@ -93,16 +93,16 @@ class Trial:
         return ""
 
     def confirm(self) -> list[str]:
-        """Have the nodes keep the change. Returns what went wrong."""
+        """Have the nodes keep the change. Returns the errors."""
         return [f"{text}; apply the file again" for text in self._tell(TrialStep.CONFIRM)]
 
     def roll_back(self) -> list[str]:
-        """Have the nodes roll the change back, and wait until the cluster serves. Returns what went wrong."""
+        """Have the nodes roll the change back, and wait until the cluster serves. Returns the errors."""
         self._tell(TrialStep.ROLL_BACK)
-        # Nodes that cannot be reached do it by themselves, and return then.
+        # Nodes that cannot be reached roll back by themselves, and then rejoin.
         self._until_s = time.monotonic() + MARGIN_S + ROLLBACK_AFTER_S
         harm = self.watch(0)
-        # Asked again, the nodes say how it has ended.
+        # The reply to a repeated request has the result of the rollback.
         failures = self._tell(TrialStep.ROLL_BACK)
         return [*failures, *([f"after the rollback, {harm}; see 'ctdbctl status'"] if harm else [])]
 

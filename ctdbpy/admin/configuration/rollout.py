@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Brings a cluster file to every node.
+"""Rolls a cluster file out to every node.
 
-First all nodes check the file, then all store it, then all use what needs no restart. If the cluster
+First all nodes check the file, then all store it, then all activate what needs no restart. If the cluster
 does not serve afterwards, the change is rolled back.
 """
 
@@ -61,7 +61,7 @@ _Changes = Mapping[int, list[tuple[str, str | None, str | None]]]
 #: Stores the file on a node that accepts it from its own administrator only: (node, its objection) ->
 #: failures.
 KeepThere = Callable[[int, str], list[str]]
-#: The longest time that it may take.
+#: Timeout for that function.
 KEEP_THERE_S: Final = 60
 
 
@@ -95,7 +95,7 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a change has ended. rolled_back: Why it was, "" if it stays. failures: What else went wrong."""
+    """rolled_back: The reason for a rollback, "" if the change stays. failures: Other errors."""
 
     failures: list[str]
     warnings: list[str]
@@ -183,7 +183,7 @@ def carry_out(
 
 
 def _try(cluster: Cluster, plan: Plan, trial: Trial, limit_s: int, *, is_stored: bool) -> Outcome:
-    """Have the nodes use the file if all have stored it, and end the trial."""
+    """Activate the file if all nodes have stored it, then confirm the change or roll it back."""
     changed = plan.changes if is_stored else {}
     names = {name for each in plan.changes.values() for name, _before, _after in each}
     is_wanted = limit_s > 0 and not all(map(_needs_restart, names - {FILES, _LOG_LEVEL}))
@@ -255,7 +255,7 @@ def _check_deleted(
 ) -> None:
     """Raise ClientError if the file deletes a node that still runs.
 
-    Such a node would go on as if it were in the cluster.
+    Such a node would continue as if it were in the cluster.
     """
     after = {node.pnn: node for node in wanted.node_addresses()}
     for node in nodes:
@@ -300,7 +300,7 @@ def _kept(cluster: Cluster, nodes: Collection[int], expected: str) -> dict[int, 
     if expected and (others := [pnn for pnn in nodes if kept.get(pnn) != expected]):
         raise ClientError(
             f"cannot apply it, nothing was changed: the configuration on node {_numbers(others)} is another "
-            "one, or has a mistake; see 'ctdbctl config check', and run 'ctdbctl config apply' with the "
+            "one, or has an error; see 'ctdbctl config check', and run 'ctdbctl config apply' with the "
             "right file"
         )
     return kept
@@ -309,7 +309,7 @@ def _kept(cluster: Cluster, nodes: Collection[int], expected: str) -> dict[int, 
 def _store(
     cluster: Cluster, text: str, nodes: Collection[int], kept: Mapping[int, str], keep_there: KeepThere
 ) -> list[str]:
-    """Have nodes store the file in place of their present one. Returns what went wrong."""
+    """Have nodes store the file in place of their present one. Returns the errors."""
     failures: list[str] = []
     by_file: dict[str, list[int]] = {}
     for pnn in nodes:
@@ -327,7 +327,7 @@ def _store(
 
 
 def _use(cluster: Cluster, plan: _Changes, is_in_time: Callable[[], bool] = lambda: True) -> list[str]:
-    """Have nodes use what needs no restart. Tries every step that is in time, and returns what went wrong."""
+    """Activate the changes that need no restart, until the deadline. Returns the errors."""
     failures: list[str] = []
     for pnn, changed in plan.items():
         failures += _use_numbers(cluster, pnn, changed, is_in_time)
@@ -381,7 +381,7 @@ def _use_number(cluster: Cluster, pnn: int, name: str, after: str | None) -> Non
 
 
 def _reload_nodes(cluster: Cluster, plan: _Changes) -> list[str]:
-    """Have nodes read their list of nodes again. Returns what went wrong.
+    """Have nodes read their list of nodes again. Returns the errors.
 
     Recoveries are disabled meanwhile, as `ctdb reloadnodes` does it. Otherwise a recovery could run while
     some nodes have the old list and some the new one.

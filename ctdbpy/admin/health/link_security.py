@@ -17,13 +17,13 @@ NO_KEY = (
 
 
 def link_states(profile: Profile | None) -> LinkStates:
-    """What a node says about its links. Releases without secure links say nothing."""
+    """The link states in a node's profile. Releases without TLS report none."""
     found = None if profile is None else LinkStates.parse(profile.get("security"), profile.get("links"))
     return found or LinkStates()
 
 
 def link_of(profiles: Mapping[int, Profile], own: int, pnn: int) -> str | None:
-    """How this node speaks with another one: `secure`, `plain` or `refused`. None without a link.
+    """The state of the link to another node: `secure`, `plain` or `refused`. None without a link.
 
     own: the number of this node. A link is secure only if both nodes say so.
     """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Collects the facts for `admin.health.verdict`, from this node's daemon and from nodes that answer quickly."""
+"""Collects the snapshot for `verdict`, from this node's daemon and from nodes that answer quickly."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from ctdbpy.wire.structures import (
 PATIENCE_S: Final = 0.15
 #: A recovery, or a move of addresses, that takes longer than this is reported.
 SETTLE_S: Final = 1.0
-#: Look at the interfaces of at most this many addresses without a node.
+#: Query the interfaces of at most this many unserved addresses.
 LOST_MAX: Final = 10
 
 

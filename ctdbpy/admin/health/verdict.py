@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Decides whether a cluster serves, and what an administrator has to do, from what its nodes report.
 
-`judge` is a pure function. `admin.health.snapshot` collects the facts for it. The tools, the metrics and the web pages
-only show the findings.
+The verdict is the health status: a list of findings, each one problem. `evaluate` is a pure function of the
+facts that `snapshot` collects. The CLI, the metrics and the web UI only show the findings.
 """
 
 from __future__ import annotations
@@ -226,7 +226,7 @@ def _shared_fault(sight: Sight) -> Iterator[Finding]:
     keepers = [pnn for pnn in holders if sight.flags(pnn) == NodeFlag.UNHEALTHY]
     if holders and all(_NO_LINK in sight.said(pnn, TROUBLE) for pnn in holders):
         text = "no public address has a link; they stay where they are"
-        yield Finding(Level.ERROR, Cause.NO_SERVICE, text, "look at the switch of the public network")
+        yield Finding(Level.ERROR, Cause.NO_SERVICE, text, "check the switch of the public network")
     elif keepers and all(node.flags for node in sight.nodes):
         why = sight.reason(keepers[0], NodeFlag.UNHEALTHY)
         text = "no node is healthy, so the public addresses stay where they are" + (f": {why}" if why else "")
@@ -353,7 +353,7 @@ _WORDS: Final = {NodeFlag.PERMANENTLY_DISABLED: "disabled"}
 _OF_FLAGS: Final = {
     NodeFlag.DISCONNECTED: (
         "cannot be reached",
-        "see whether ctdbpyd runs there; 'ctdbctl config check' looks at the network between the nodes",
+        "check that ctdbpyd runs there; 'ctdbctl config check' tests the network between the nodes",
     ),
     NodeFlag.BANNED: (
         "is banned",
@@ -377,11 +377,11 @@ _HINTS: Final = (
     (r"of \d+ nodes (is|are) up", "start ctdbpyd on the other nodes, or repair their network"),
     (
         r"cannot be reached holds the cluster lock",
-        "repair the private network; that node may still serve, and if it does not, switch it off",
+        "repair the private network; that node may still serve, and if it does not, power it off",
     ),
     (
         STALE,
-        "start ctdbpyd there; to go on without its last changes, run 'ctdbctl db accept-stale'",
+        "start ctdbpyd there; to continue without its last changes, run 'ctdbctl db accept-stale'",
     ),
     (
         r"replaced copies are kept",
@@ -393,13 +393,13 @@ _HINTS: Final = (
     ),
     (
         CUT_OFF,
-        "repair the line; if the main site is lost for good, see 'ctdbctl cluster promote --help'",
+        "repair the WAN link; if the main site is lost for good, see 'ctdbctl cluster promote --help'",
     ),
     (
         r"what nodes need to serve",
         "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
     ),
-    (r"reaches neither other nodes nor clients", "look at the cables, cards and switches of that node"),
+    (r"reaches neither other nodes nor clients", "check the cables, NICs and switches of that node"),
     (
         r"cluster lock.*(mount the cluster file system|lies on a disk of this host)",
         "mount the cluster file system on that node",
@@ -419,13 +419,13 @@ _HINTS: Final = (
         r" 4379|blocked",
         "start ctdbpyd there, or open TCP and UDP port 4379; 'ctdbctl config check' names a firewall's rule",
     ),
-    (r"interface \S+ .*has no link", "look at its cable and switch"),
+    (r"interface \S+ .*has no link", "check its cable and switch"),
     (
         r"interface \S+ .*does not exist",
         "correct the interface in the public addresses, then 'ctdbctl ip reload'",
     ),
-    (r"link broke|flap", "look at the cable, card, switch port and duplex setting of its private network"),
-    (r"[Nn]o space left|disk is full|is used to \d+ %", "make room on that file system"),
+    (r"link broke|flap", "check the cable, NIC, switch port and duplex setting of its private network"),
+    (r"[Nn]o space left|disk is full|is used to \d+ %", "free some space on that file system"),
     (r"has just started", "wait for its first 'monitor' event; if that takes long, see its log"),
     (r"another machine", "take the address off that machine, or out of the public addresses"),
 )

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A process that does what the tests ask for on one node, one deed at a time. See `worker` for the lines.
+"""An agent: a process that runs the tests' actions on one node, one at a time. `worker` has the protocol.
 
-Locks belong to processes, so each lock holder and each waiter of a test is a hand of its own.
+Locks belong to processes, so each lock holder and each waiter of a test is an agent of its own.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _PR_SET_PDEATHSIG: Final = 1
 
 
 def serve(line: socket.socket) -> None:
-    """Carry out requests until the other end closes the line."""
+    """Execute requests until the worker closes the socket."""
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     state = State()
     with line.makefile("rb") as requests:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What a test is, what it gets, and what it finds.
+"""The definition of a test, the context in which it runs, and its results.
 
 A test is a function that uses a `Stage`. It returns `Found` if all is well, and raises `Failed` or
-`NotTested`. Other errors of hands count as failures: the file system hangs, or refuses what Samba needs.
+`NotTested`. Other errors of agents count as failures: the file system hangs, or refuses what Samba needs.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class Found:
     """The result of a test that has passed.
 
     text: the result in a few words. figures: by name with its unit. samples: times in milliseconds, by name,
-    for the pictures of the report. pairs: by name, then by "FROM-TO", a figure for two nodes.
+    for the histograms of the report. pairs: by name, then by "FROM-TO", a figure for two nodes.
     """
 
     text: str = ""
@@ -56,9 +56,9 @@ class NotTested(ClientError):
 class Pace:
     """How much load the tests make, and for how long.
 
-    name: for the report. seconds: the length of a loop in which nodes compete. hands: per node, in such a
-    loop. pause_s: between two steps of a hand. rounds: of races for names. files: how many are locked at the
-    same time. patience_s: how long another node may take to notice a change.
+    name: for the report. seconds: the length of a loop in which nodes compete. agents_per_node: in such a
+    loop. pause_s: between two steps of an agent. rounds: of races for names. files: how many are locked at
+    the same time. timeout_s: how long another node may take to notice a change.
     """
 
     name: str
@@ -72,7 +72,7 @@ class Pace:
 
 QUICK: Final = Pace("quick", seconds=2.0, hands=2, pause_s=0.0, rounds=80, files=200)
 FULL: Final = Pace("full", seconds=20.0, hands=4, pause_s=0.0, rounds=1000, files=1000)
-#: Beside a working cluster: each node does one thing at a time, and rests longer than it works.
+#: For a cluster in production: each node does one thing at a time, and rests longer than it works.
 GENTLE: Final = Pace("gentle", seconds=2.0, hands=1, pause_s=0.01, rounds=40, files=50)
 
 
@@ -80,9 +80,9 @@ GENTLE: Final = Pace("gentle", seconds=2.0, hands=1, pause_s=0.01, rounds=40, fi
 class Test:
     """A row of the table of tests.
 
-    name: for --only and programs. protects: what goes wrong in a cluster that would fail the test.
-    is_needed: a failure means that the cluster is not qualified. nodes: how many it takes.
-    seconds: its usual length, as a share of Pace.seconds and a rest, for the time that is left.
+    name: for --only and programs. risk: what goes wrong in a cluster that would fail the test.
+    is_required: a failure means that the cluster is not qualified.
+    loops, fixed_s: estimate its duration, for the progress display.
     """
 
     name: str
@@ -95,17 +95,17 @@ class Test:
     rest_s: float = 0.3
 
     def seconds(self, pace: Pace) -> float:
-        """About how long it takes."""
+        """The estimated duration."""
         return self.loops * pace.seconds + self.rest_s
 
 
 @dataclass(slots=True)
 class Stage:
-    """The nodes, a directory of the test's own on the file system, and the pace.
+    """The nodes, the test's own directory on the file system, and the pace.
 
-    facts: by pnn, what `deeds.facts` has found. cut_off: the node that may be cut off from the network, and
-    cut_off_s for how long. port: of the cluster, which firewalls let through. spare: an address with its
-    prefix length that no machine uses, or "". nfs_export: as in `run.Options`.
+    facts: by pnn, what `actions.facts` has found. cut_off: the node that may be cut off from the network, and
+    cut_off_s for how long. port: of the cluster, which firewalls let through. spare_address: an address with
+    its prefix length that no machine uses, or "". nfs_export: as in `run.Options`.
     """
 
     crew: Crew
@@ -119,14 +119,14 @@ class Stage:
     nfs_export: str = ""
 
     def hands(self, per_node: int = 1) -> list[Hand]:
-        """New hands on every node, beginning with one on each. Raises NodeLost."""
+        """New agents on every node, beginning with one on each. Raises NodeLost."""
         for node in self.crew.nodes:
             if node.lost:
                 raise NodeLost(f"{node} is lost: {node.lost}", node.pnn)
         return [self.crew.hand(node) for _ in range(per_node) for node in self.crew.alive()]
 
     def make(self, hand: Hand, name: str, *, text: str = "", size: int = 0) -> str:
-        """Have a file made in the test's directory. Returns its path."""
+        """Create a file in the test's directory. Returns its path."""
         path = f"{self.directory}/{name}"
         hand.ask("make", file=path, text=text, size=size)
         return path
@@ -134,9 +134,9 @@ class Stage:
     def together(
         self, hands: Sequence[Hand], do: str, *, within_s: float = ANSWER_LIMIT_S, **given: object
     ) -> list[Any]:
-        """Have all hands do the same at the same time. Returns their results in order."""
+        """Run an action on all these agents concurrently. Returns their results in order."""
         return self.crew.wait([hand.begin(do, **given) for hand in hands], within_s)
 
     def clocks(self, hands: Sequence[Hand]) -> dict[int, Clock]:
-        """The clocks of the nodes of these hands, by pnn."""
+        """The clocks of the nodes of these agents, by pnn."""
         return {hand.node.pnn: clock_of(hand) for hand in {each.node.pnn: each for each in hands}.values()}

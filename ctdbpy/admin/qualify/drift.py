@@ -21,23 +21,23 @@ _PACKAGE_LISTS: Final = (
     "/var/lib/rpm/rpmdb.sqlite",
     "/usr/lib/sysimage/rpm/rpmdb.sqlite",
 )
-#: What the daemons of other nodes say about themselves, and its name in reports.
+#: Fields of a node's profile, and their names in reports.
 _TOLD: Final = {"kernel": "kernel", "version": "ctdbpy release"}
 
-#: By number, what each node of the present cluster says about itself. It may be nothing.
+#: By pnn, the profile that each node reports. It may be empty.
 Profiles = Mapping[int, Mapping[str, str]]
 
 
 @dataclass(frozen=True, slots=True)
 class LastPass:
-    """The last whole run, if it was about a file system that is still there."""
+    """The last complete run, and what has changed since."""
 
     report: Report
     changes: tuple[str, ...]
 
     @property
     def text(self) -> str:
-        """One sentence for people."""
+        """A summary in one sentence."""
         when = datetime.fromtimestamp(self.report.tested_at).strftime("%Y-%m-%d %H:%M")
         if self.report.verdict is not Verdict.QUALIFIED:
             why = "'ctdbctl qualify --last' says why"
@@ -70,7 +70,7 @@ def _changes(report: Report, pnn: int, nodes: Profiles) -> Iterator[str]:
     if new := sorted(set(nodes) - set(tested)):
         yield f"node {', '.join(map(str, new))} {'is' if len(new) == 1 else 'are'} new"
     if pnn in tested:
-        # Asking for the versions of packages takes a while, so look first whether any was installed.
+        # Asking for the versions of packages takes a while, so check first whether any was installed.
         before, now = dict(tested[pnn].versions), versions(with_packages=_has_new_packages(report.tested_at))
         before |= {f"mount {name}": value for name, value in tested[pnn].mount.items()}
         now |= {f"mount {name}": value for name, value in mount_facts(report.path).items()}

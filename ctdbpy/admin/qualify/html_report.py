@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The report as one web page for a vendor, with pictures of all distributions and a matrix of all pairs."""
+"""The report as one web page for a vendor, with histograms of all distributions and a matrix of all pairs."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def page_of(report: Report) -> str:
         *_smb_conf(report.advice),
         "<h2>Nodes</h2>",
         _nodes(report),
-        "<h2>How long things take</h2>",
+        "<h2>Latencies</h2>",
         *(
             _distribution(name, each)
             for result in report.results
@@ -64,7 +64,7 @@ def page_of(report: Report) -> str:
 
 
 def _nodes(report: Report) -> str:
-    """What each node was when it was tested: a column for each node."""
+    """Versions and mounts at the time of the test: a column for each node."""
     things = [
         {
             "address": node.address,
@@ -103,11 +103,11 @@ def _table(titles: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
     return f"<table><tr>{head}</tr>\n{body}</table>"
 
 
-# -- pictures -----------------------------------------------------------------------------------------
+# -- charts -------------------------------------------------------------------------------------------
 
 
 def _place(time_ms: float) -> float:
-    """Where a time stands on the axis, which has powers of ten."""
+    """The position of a time on the logarithmic x axis."""
     power = log10(max(time_ms, 10.0**_FIRST_POWER))
     return (power - _FIRST_POWER) / (_LAST_POWER - _FIRST_POWER) * _WIDTH
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The workers on all nodes, as the tests see them: hands that are asked to do something, and their answers.
+"""The pool of workers, one on each node. Tests call actions on agents: processes that a worker forks.
 
 A worker is started by a command, such as ssh with `ctdbctl qualify --worker`. The processes that this module
-starts are in sessions of their own, so that Ctrl-C on the terminal does not end them before the clean-up.
+starts are in sessions of their own, so that Ctrl-C on the terminal does not kill them before the clean-up.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import IO, Any, Final
 from ctdbpy.admin.qualify.protocol import BEAT_S, PROTOCOL
 from ctdbpy.errors import ClientError
 
-#: How long an answer may take, besides the time that the deed needs by itself.
+#: How long an answer may take, besides the time that the action needs by itself.
 ANSWER_LIMIT_S: Final = 20.0
 #: A login may take long, for example if a name server does not answer.
 START_LIMIT_S: Final = 90.0
@@ -36,7 +36,7 @@ _CLOCK_TRIES: Final = 15
 
 
 class Refused(ClientError):
-    """The system of a node refused a deed. `errno` is its number, 0 if there is none."""
+    """An action failed on a node. `errno` is 0 if the error has no number."""
 
     def __init__(self, text: str, number: int) -> None:
         super().__init__(text)
@@ -44,11 +44,11 @@ class Refused(ClientError):
 
 
 class Hung(ClientError):
-    """A hand did not answer in time."""
+    """An agent did not answer in time."""
 
 
 class NodeLost(ClientError):
-    """The worker of a node has ended, or is silent."""
+    """The worker of a node has exited, or sends no heartbeats."""
 
     def __init__(self, text: str, pnn: int) -> None:
         super().__init__(text)
@@ -57,7 +57,7 @@ class NodeLost(ClientError):
 
 @dataclass(slots=True)
 class Asked:
-    """A request to a hand, and its answer once it has arrived."""
+    """A request to an agent, and its answer once it has arrived."""
 
     hand: Hand
     do: str
@@ -67,7 +67,7 @@ class Asked:
     errno: int = 0
 
     def value(self) -> Any:
-        """The result. Raises Refused."""
+        """The result. Raises ActionFailed."""
         assert self.is_answered, "wait for it first"
         if self.error:
             raise Refused(f"{self.hand.node}: '{self.do}' failed: {self.error}", self.errno)
@@ -95,22 +95,22 @@ class Node:
 
 @dataclass(eq=False, slots=True)
 class Hand:
-    """A process on a node. Each deed waits for the one before it."""
+    """A process on a node. Each action waits for the one before it."""
 
     crew: Crew
     node: Node
     name: str
 
     def begin(self, do: str, **given: object) -> Asked:
-        """Ask for a deed without waiting for its end."""
+        """Start an action without waiting for its result."""
         return self.crew.ask(self, do, given)
 
     def ask(self, do: str, *, within_s: float = ANSWER_LIMIT_S, **given: object) -> Any:
-        """Ask for a deed and return its result. Raises Refused, Hung, NodeLost."""
+        """Run an action and return its result. Raises ActionFailed, ActionTimeout, NodeLost."""
         return self.crew.wait([self.begin(do, **given)], within_s)[0]
 
     def kill(self) -> Asked:
-        """End the process with SIGKILL. The answer comes when it is gone."""
+        """Kill the process with SIGKILL. The answer comes when it is gone."""
         return self.crew.ask(self, "kill", {})
 
 
@@ -124,7 +124,7 @@ class Crew:
         self._last_id = 0
         self._beat_s = 0.0
 
-    # -- life ------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------
 
     def start(self, commands: Mapping[int, tuple[str, Sequence[str]]]) -> dict[int, str]:
         """Start a worker on each node, by pnn: its address, and the command.
@@ -160,7 +160,7 @@ class Crew:
         return failed
 
     def close(self) -> None:
-        """End all workers. They remove what `remove` could not."""
+        """Stop all workers. They remove what `remove` could not."""
         for node in self.nodes:
             assert node.process.stdin is not None
             with suppress(OSError):
@@ -196,11 +196,11 @@ class Crew:
                     stream.close()
 
     def leave(self, node: Node, why: str) -> None:
-        """Go on without a node."""
+        """Continue the run without a node."""
         node.lost = why
 
     def note_leftover(self, path: str) -> None:
-        """Have the workers remove this path if the run breaks off."""
+        """Have the workers remove this path if the run is aborted."""
         for node in self.alive():
             self._send(node, {"leftover": path})
 
@@ -208,17 +208,17 @@ class Crew:
         """The nodes that still take part."""
         return [node for node in self.nodes if not node.lost]
 
-    # -- hands -----------------------------------------------------------------------------------
+    # -- agents ----------------------------------------------------------------------------------
 
     def hand(self, node: Node) -> Hand:
-        """A new hand on a node. Its process starts with the first request."""
+        """A new agent on a node. Its process starts with the first request."""
         self._last_id += 1
         hand = Hand(self, node, str(self._last_id))
         self._hands.append(hand)
         return hand
 
     def dismiss(self) -> list[str]:
-        """End all hands. Returns the nodes where one cannot be ended: it hangs in the file system."""
+        """Kill all agents. Returns the nodes where one does not exit: it hangs in the file system."""
         killed = [hand.kill() for hand in self._hands if not hand.node.lost]
         self._hands = []
         with suppress(Hung, NodeLost):
@@ -226,7 +226,7 @@ class Crew:
         return sorted({str(each.hand.node) for each in killed if not each.is_answered})
 
     def ask(self, hand: Hand, do: str, given: Mapping[str, object]) -> Asked:
-        """Send a request to a hand."""
+        """Send a request to an agent."""
         self._last_id += 1
         asked = Asked(hand, do)
         if hand.node.lost:
@@ -236,7 +236,7 @@ class Crew:
         return asked
 
     def wait(self, asked: Iterable[Asked], within_s: float) -> list[Any]:
-        """Wait for all answers, and return the results. Raises Refused, Hung, NodeLost."""
+        """Wait for all answers, and return the results. Raises ActionFailed, ActionTimeout, NodeLost."""
         asked = list(asked)
         until_s = time.monotonic() + within_s
         while waiting := [each for each in asked if not each.is_answered]:
@@ -246,12 +246,12 @@ class Crew:
             left_s = until_s - time.monotonic()
             if left_s <= 0:
                 late = waiting[0]
-                raise Hung(f"{late.hand.node}: '{late.do}' has no end after {within_s:.0f} s")
+                raise Hung(f"{late.hand.node}: '{late.do}' has not finished after {within_s:.0f} s")
             self._turn(left_s)
         return [each.value() for each in asked]
 
     def first(self, asked: Sequence[Asked], within_s: float) -> Asked:
-        """Wait until one of these is answered. Raises Hung, NodeLost."""
+        """Wait until one of these is answered. Raises ActionTimeout, NodeLost."""
         until_s = time.monotonic() + within_s
         while True:
             for each in asked:
@@ -261,7 +261,7 @@ class Crew:
                     raise NodeLost(f"{each.hand.node} is lost: {each.hand.node.lost}", each.hand.node.pnn)
             left_s = until_s - time.monotonic()
             if left_s <= 0:
-                raise Hung(f"'{asked[0].do}' has no end on any node after {within_s:.0f} s")
+                raise Hung(f"'{asked[0].do}' has not finished on any node after {within_s:.0f} s")
             self._turn(left_s)
 
     def idle(self, seconds: float) -> None:
@@ -270,7 +270,7 @@ class Crew:
         while (left_s := until_s - time.monotonic()) > 0:
             self._turn(left_s)
 
-    # -- lines -----------------------------------------------------------------------------------
+    # -- I/O -------------------------------------------------------------------------------------
 
     def _turn(self, limit_s: float) -> None:
         """Read what has arrived, or wait for it. Notice nodes that are silent."""
@@ -309,7 +309,7 @@ class Crew:
                 asked.error, asked.errno = found.get("error", ""), found.get("errno", 0)
 
     def _last_words(self, node: Node) -> str:
-        """Why a worker has ended: the last line that it or the login has printed."""
+        """Why a worker has exited: the last line that it or the login has printed."""
         with suppress(subprocess.TimeoutExpired):
             node.process.wait(1)
         node.said.seek(0)

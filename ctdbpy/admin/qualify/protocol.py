@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What `ctdbctl qualify` and its workers have agreed on. `worker` describes the lines between them."""
+"""Constants of the protocol between `ctdbctl qualify` and its workers. `worker` describes the messages."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from typing import Final
 
 #: Workers that speak another version cannot take part in a run.
 PROTOCOL: Final = 1
-#: How often each end says that it is there.
+#: Both ends send heartbeats.
 BEAT_S: Final = 1.0

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 from typing import Any, Final, Self
 
-#: The width of the bars in a distribution: ten for each power of ten.
+#: Histograms have a logarithmic scale.
 _BARS: Final = 10
 
 
@@ -32,7 +32,7 @@ class Verdict(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """How long something took, in milliseconds. `bars`: (power of ten times `_BARS`, how many)."""
+    """A histogram of durations. `bars`: (log10 of the milliseconds * `_BUCKETS_PER_DECADE`, count)."""
 
     count: int
     median_ms: float
@@ -94,7 +94,7 @@ class Machine:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """One run. `tested_at`: seconds since 1970. `is_whole`: no test was left out at the user's wish."""
+    """One run. `tested_at`: seconds since 1970. `is_whole`: the user selected all tests."""
 
     path: str
     tested_at: float
@@ -155,7 +155,7 @@ def _known(kind: type[Any], data: Mapping[str, Any]) -> dict[str, Any]:
 
 # -- comparing ----------------------------------------------------------------------------------------
 
-#: A figure that differs by less than this share has not changed.
+#: A figure that differs by less than this fraction has not changed.
 _SAME_SHARE: Final = 0.25
 
 

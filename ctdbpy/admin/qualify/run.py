@@ -35,8 +35,8 @@ class Options:
     """What the user asks for.
 
     only: names of tests, or their first parts; empty for all. cut_off: the node that may be cut off from the
-    network, and cut_off_s for how long. spare: an unused address that may move between the nodes. names: of
-    nodes, by pnn. nfs_export: `path` as NFSv3 clients mount it, or "".
+    network, and cut_off_s for how long. spare_address: an unused address that may move between the nodes.
+    names: of nodes, by pnn. nfs_export: `path` as NFSv3 clients mount it, or "".
     """
 
     path: str
@@ -54,7 +54,7 @@ Progress = Callable[[str, int, int, float], None]
 
 
 def run(crew: Crew, options: Options, missing: Mapping[int, str], on_progress: Progress) -> Report:
-    """Test with a crew that has started. After Ctrl-C there is a report of what was done.
+    """Run the tests on a started pool. After Ctrl-C there is a report of what was done.
 
     missing: by pnn, why a node does not take part. Raises ClientError if nothing can be tested.
     """
@@ -107,7 +107,7 @@ def _machine(node: Node, options: Options, facts: Mapping[str, Any]) -> Machine:
 
 
 def _keep(crew: Crew, report: Report) -> None:
-    """Have each node store the report. A node whose disk is full does without."""
+    """Have each node store the report. A node whose disk is full is skipped."""
     text = json.dumps(report.as_data())
     hands = [crew.hand(node) for node in crew.alive()]
     with suppress(ClientError):
@@ -115,7 +115,7 @@ def _keep(crew: Crew, report: Report) -> None:
 
 
 def _prepare(crew: Crew, path: str, directory: str) -> dict[int, Mapping[str, Any]]:
-    """Make the run's directory, remove what lost runs have left, and ask all nodes for their facts."""
+    """Make the run's directory, remove what aborted runs have left, and ask all nodes for their facts."""
     first = crew.hand(crew.nodes[0])
     try:
         names = first.ask("names", path=path)
@@ -142,7 +142,7 @@ def _run_all(stage: Stage, tests: Sequence[Test], results: list[Result], on_prog
         if stop and (stop != _APART or test.name.partition(".")[0] not in table.APART):
             results.append(_untested(test, stop))
             continue
-        # Scale what is planned by how the tests have gone so far: some file systems are slower.
+        # Scale the estimate by the speed so far: some file systems are slower.
         done_s = sum(planned[:number])
         speed = max(0.5, (time.monotonic() - begun_s) / done_s) if done_s > 2 else 1.0
         on_progress(test.title, number, len(tests), speed * sum(planned[number:]))
@@ -198,7 +198,7 @@ def _attempt(stage: Stage, test: Test) -> _Ending:
     try:
         alive = stage.crew.alive()
         if len(alive) < test.nodes:
-            raise NotTested(f"it takes {test.nodes} nodes")
+            raise NotTested(f"it needs {test.nodes} nodes")
         stage.crew.hand(alive[0]).ask("make_directory", path=stage.directory)
         found = test.run(stage)
     except NotTested as error:

@@ -35,7 +35,7 @@ def keep(text: str, name: str) -> None:
 
 
 def file_name(report: Report) -> str:
-    """The name of a report's file. Names are in the order of time."""
+    """The name of a report's file. Names sort by time."""
     return f"{report.tested_at:016.3f}.json"
 
 

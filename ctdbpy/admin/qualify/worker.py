@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The program that `ctdbctl qualify` runs on each node. It starts hands: processes that do the work there.
+"""The program that `ctdbctl qualify` runs on each node. It starts agents: processes that do the work there.
 
 The worker itself never touches the file system under test, so it answers even while that hangs. It reads
 requests from standard input and answers on standard output, with one JSON object on each line:
@@ -7,11 +7,11 @@ requests from standard input and answers on standard output, with one JSON objec
     -> {"id": 7, "hand": "1", "do": "lock", "with": {"file": "/clusterfs/.ctdbpy-qualify-1/file"}}
     <- {"id": 7, "result": 0.01}     or {"id": 7, "error": "No locks available", "errno": 37}
     -> {"id": 8, "hand": "1", "do": "kill"}                  SIGKILL; answered when the process is gone
-    -> {"leftover": "/clusterfs/.ctdbpy-qualify-1"}          to be removed if the run breaks off
+    -> {"leftover": "/clusterfs/.ctdbpy-qualify-1"}          to be removed if the run is aborted
     -> {"beat": 1}, <- {"beat": 1}                           once a second in both directions
 
-If the input ends or is silent for SILENCE_S, the run has broken off. The worker then ends its hands and
-removes what the run has left.
+If the input ends or is silent for HEARTBEAT_TIMEOUT_S, the run was aborted. The worker then kills its agents
+and removes what the run has left.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _PIECE_BYTES: Final = select.PIPE_BUF
 
 
 class _Over(Exception):
-    """The run is over, or has broken off."""
+    """The run is over, or was aborted."""
 
 
 @dataclass(slots=True)
@@ -79,7 +79,7 @@ def _end(_number: int, _frame: FrameType | None) -> None:
 
 
 class Worker:
-    """Passes requests to hands and their answers back."""
+    """Passes requests to agents and their answers back."""
 
     def __init__(self, requests: int, answers: int) -> None:
         self._requests = requests
@@ -91,7 +91,7 @@ class Worker:
         self._selector.register(requests, selectors.EVENT_READ, "")
 
     def serve(self) -> None:
-        """Work until the input ends. Raises _Over or BrokenPipeError."""
+        """Work until the input ends. Raises _RunEnded or BrokenPipeError."""
         self._say({"hello": PROTOCOL, "release": ctdbpy.__version__, "host": socket.gethostname()})
         heard_s = beat_s = time.monotonic()
         while True:
@@ -109,7 +109,7 @@ class Worker:
                     self._read_requests()
 
     def clean_up(self) -> None:
-        """End all hands, and remove what the run has left behind."""
+        """Kill all agents, and remove what the run has left behind."""
         for each in self._hands.values():
             with suppress(ProcessLookupError):
                 os.kill(each.pid, signal.SIGKILL)
@@ -156,7 +156,7 @@ class Worker:
             found = self._hands[name] = self._start()
             self._selector.register(found.line, selectors.EVENT_READ, name)
         found.open.append(number)
-        with suppress(OSError):  # If the hand has died, its line ends, and `_hear` reports that.
+        with suppress(OSError):  # If the agent has died, its socket closes, and `_hear` reports that.
             found.line.sendall(json.dumps(request).encode() + b"\n")
 
     def _start(self) -> _Hand:
@@ -169,7 +169,7 @@ class Worker:
                     signal.signal(number, signal.SIG_DFL)
                 ours.close()
                 self._selector.close()
-                # A hand that hangs must not keep the login session open.
+                # An agent that hangs must not keep the login session open.
                 nothing = os.open(os.devnull, os.O_RDWR)
                 for standard in (0, 1, 2):
                     os.dup2(nothing, standard)
@@ -207,7 +207,7 @@ class Worker:
     def _say(self, answer: Mapping[str, Any]) -> None:
         data = memoryview(json.dumps(answer).encode() + b"\n")
         while data:
-            # The reader may be gone without a word. Then the pipe stays full.
+            # The reader may vanish without closing the pipe. Then the pipe stays full.
             if not select.select([], [self._answers], [], SILENCE_S)[1]:
                 raise _Over
             data = data[os.write(self._answers, data[:_PIECE_BYTES]) :]

@@ -33,7 +33,7 @@ def load_home_nodes(path: Path) -> dict[str, int]:
 
 
 def parse_home_nodes(text: str, source: str) -> dict[str, int]:
-    """Parse the file's text; `source` is its name for errors. Raises ConfigError for all wrong lines."""
+    """Parse the file's text; `source` is its name for errors. Raises ConfigError for all invalid lines."""
     return {home.address: home.pnn for home in read_homes(text, source)}
 
 

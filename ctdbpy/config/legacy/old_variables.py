@@ -2,7 +2,7 @@
 """Reads configurations from before Samba 4.9: shell variables in ctdbd.conf, sysconfig/ctdb or default/ctdb.
 
 Newer daemons ignore these files, but many clusters and instructions still have them. The daemon warns about
-them, and `ctdbctl config import` takes them over.
+them, and `ctdbctl config import` imports them.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ def unread_warnings(paths: Paths) -> Iterator[str]:
         for path, _text in old_files(paths):
             yield (
                 f"'{path}' is from before Samba 4.9 and is ignored, as in newer ctdbd; "
-                "'ctdbctl config import' takes over its values"
+                "'ctdbctl config import' imports its values"
             )
     except ConfigError as error:
         yield f"{error}; the daemon does not need this file"
@@ -137,7 +137,7 @@ def _is_used(conf: Path) -> bool:
 
 
 def _take(found: OldVariables, name: str, value: str, context: Context) -> None:
-    """Store one variable under its current name. Raises Invalid."""
+    """Store one variable under its current name. Raises InvalidValue."""
     if name in SETTINGS:
         _set(found, SETTINGS[name], value, context)
     elif name.startswith("CTDB_SET_"):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Parses script.options and NAME.options. They are shell scripts, but here no shell runs.
 
-So only assignments of plain values can be taken over. Lines that need a shell (other variables, commands,
+So only assignments of plain values can be imported. Lines that need a shell (other variables, commands,
 conditions) are reported with their number.
 Source: ctdb-script.options(5).
 """
@@ -51,12 +51,12 @@ def parse_script_options(text: str, source: str, base: str) -> tuple[tuple[int, 
             if spaced := _SPACED.fullmatch(line):
                 raise Invalid(_why_spaced(spaced))
             if match is None:
-                raise Invalid("only lines NAME=VALUE can be taken over; keep the rest in an event script")
+                raise Invalid("only lines NAME=VALUE can be imported; keep the rest in an event script")
             found.append((number, match.group(1), _value(match.group(2), base)))
         except Invalid as error:
             problems.append(f"{source}:{number}: '{line}': {error}")
     if problems:
-        raise ConfigError("cannot take over the script options: " + "\n".join(problems))
+        raise ConfigError("cannot import the script options: " + "\n".join(problems))
     return tuple(found)
 
 
@@ -82,7 +82,7 @@ def unread_options(text: str, base: str) -> Iterator[tuple[int, str, str]]:
             except Invalid as error:
                 yield number, line, str(error)
         elif _SETS.search(line):
-            yield number, line, "only lines NAME=VALUE can be taken over"
+            yield number, line, "only lines NAME=VALUE can be imported"
 
 
 def option_files(etc: Path) -> Iterator[tuple[str, Path]]:
@@ -125,7 +125,7 @@ def script_options_text(options: Iterable[ScriptOption]) -> str:
 
 
 def _why_spaced(found: re.Match[str]) -> str:
-    return f"the shell takes no blanks around '='; write {found[1]}={found[2]}"
+    return f"the shell allows no spaces around '='; write {found[1]}={found[2]}"
 
 
 def _lines(text: str) -> Iterator[tuple[int, str]]:
@@ -142,7 +142,7 @@ def _lines(text: str) -> Iterator[tuple[int, str]]:
 
 
 def _value(text: str, base: str) -> str:
-    """The value as a shell would read it. Raises Invalid if only a shell can evaluate it."""
+    """The value as a shell would read it. Raises InvalidValue if only a shell can evaluate it."""
     value: list[str] = []
     quote = ""
     position = 0

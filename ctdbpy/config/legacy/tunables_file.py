@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Reads ctdb.tunables and tunables.d: values for tunables from the start.
+"""Reads ctdb.tunables and tunables.d: the initial values of tunables.
 
-As in upstream's daemon, a wrong line is reported and ignored; all others are used.
+As in upstream's daemon, an invalid line is reported and ignored; all others are used.
 Source: ctdb-tunables(7).
 """
 
@@ -30,7 +30,7 @@ _SPECS = {spec.name.lower(): spec for spec in (*TUNABLES, *OWN_TUNABLES)}
 def load_tunables(file: Path, directory: Path) -> tuple[Tunables, tuple[str, ...]]:
     """Read `file`, then each *.tunables in `directory`, in collation order. Later lines win.
 
-    Both may be missing. Returns the tunables, and one text for each wrong line. Never raises ConfigError.
+    Both may be missing. Returns the tunables, and one text for each invalid line. Never raises ConfigError.
     """
     tunables = Tunables()
     errors: list[str] = []
@@ -81,13 +81,13 @@ def _apply(tunables: Tunables, text: str, source: str, errors: list[str]) -> Tun
 
 
 def plain_number(name: str, text: str) -> str:
-    """Convert a value from cluster.yaml, such as '5 min', to the form of ctdb.tunables. Raises Invalid."""
+    """Convert a YAML value, such as '5 min', to the form of ctdb.tunables. Raises InvalidValue."""
     spec = _SPECS.get(name.lower())
     return str(whole_number(text, spec.unit)) if spec is not None and not spec.obsolete else text
 
 
 def read_tunable(name: str, value: str | None) -> tuple[str, int] | str:
-    """Parse a line. Returns the tunable's exact name and number, or a text: the mistake and its remedy."""
+    """Parse a line. Returns the tunable's exact name and number, or a text: the error and its remedy."""
     spec = _SPECS.get(name.lower())
     if name.lower() in FORGOTTEN_TUNABLES:
         return OBSOLETE

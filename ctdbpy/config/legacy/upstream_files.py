@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Reads all of upstream's files. A mistake in one line hides nothing that is wrong with another."""
+"""Reads all of upstream's files. An error in one line does not hide errors in others."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from ctdbpy.errors import ConfigError
 
 
 class UpstreamFiles:
-    """What the valid lines say. A daemon must not use it if there are `mistakes`."""
+    """The values of the valid lines. A daemon must not use it if there are `errors`."""
 
     def __init__(self, paths: Paths) -> None:
         self.mistakes: list[str] = []
@@ -47,7 +47,7 @@ class UpstreamFiles:
 
     def _read_nodes(self) -> None:
         paths, own = self.paths, self.settings.node_address
-        # A wrong line of ctdb.conf may name another nodes file. So a missing one is not reported.
+        # An invalid line of ctdb.conf may name another nodes file. So a missing one is not reported.
         if self.mistakes and not os.path.exists(paths.nodes):
             return
         set_by = f"{place_of(paths.conf, 'cluster', 'nodes list')}: " if self.settings.nodes_list else ""
@@ -80,7 +80,7 @@ class UpstreamFiles:
 
     @contextmanager
     def _noting(self, prefix: str = "") -> Iterator[None]:
-        """Note that a file cannot be read at all, and go on with the next one."""
+        """Record that a file cannot be read at all, and continue with the next one."""
         try:
             yield
         except ConfigError as error:
@@ -94,7 +94,7 @@ def private_problems(
     private = {node.address: node.pnn for node in nodes if not node.deleted}
     return [
         f"{source}:{one.line}: cannot use public address '{one.address}': it is the private address of node "
-        f"{private[one.address]}; take it out of the public_addresses file"
+        f"{private[one.address]}; remove it from the public_addresses file"
         for one in public
         if one.address in private
     ]

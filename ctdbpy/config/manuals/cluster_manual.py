@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The manual page of cluster.yaml: `python -m ctdbpy.config.manuals.cluster_manual >docs/man/cluster.yaml.5`.
+"""Prints docs/man/cluster.yaml.5: `python -m ctdbpy.config.manuals.cluster_manual`.
 
 A test checks that KEYS below has exactly the keys that the reader accepts.
 """
@@ -33,8 +33,8 @@ KEYS: Final[Mapping[str, Mapping[str, str]]] = {
         "name": "The node's name. It may be left out.",
         "address": "The node's private address. A host with this address is this node.",
         "deleted": "yes for a node that has been removed. Such an entry has only this key and the number.",
-        "site": "The place that the node is at, in a cluster over several; then every node has one.",
-        "fence": "List of the devices that can switch the node off, in the order in which they are tried. A "
+        "site": "The node's site, in a cluster with several sites; then every node has one.",
+        "fence": "List of the devices that can fence the node, in the order in which they are tried. A "
         "device has one of the keys ipmi, snmp, agent and command, and may have delay and timeout. Devices "
         "in a list of their own are used together.",
         "settings": "Settings for this node only. They override those for all nodes.",
@@ -52,10 +52,10 @@ KEYS: Final[Mapping[str, Mapping[str, str]]] = {
 
 _ABOUT: Final = """\
 One YAML file configures the whole cluster. It is the same on every node. If it exists, upstream's files in
-/etc/ctdb are not read. If it cannot be read or has a mistake, the daemon does not start; it never falls back
+/etc/ctdb are not read. If it cannot be read or has an error, the daemon does not start; it never falls back
 to upstream's files.
 
-`ctdbctl config check` lists all mistakes, each with its line and its remedy. `ctdbctl config apply` copies
+`ctdbctl config check` lists all errors, each with its line and its remedy. `ctdbctl config apply` copies
 the file to all nodes, and applies what does not need a restart. `ctdbctl config import` converts upstream's
 files.
 
@@ -82,7 +82,7 @@ def cluster_manual() -> str:
 
 def _lines() -> Iterator[str]:
     yield '.\\" SPDX-License-Identifier: GPL-3.0-or-later'
-    yield '.\\" Made by python -m ctdbpy.config.manuals.cluster_manual: change the table there, not this file.'
+    yield '.\\" Made by python -m ctdbpy.config.manuals.cluster_manual: change the table there only.'
     yield '.TH CLUSTER.YAML 5 "" ctdbpy "File formats"'
     yield ".SH NAME"
     yield "cluster.yaml \\- configuration of a ctdbpy cluster"

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Generates documentation from the tables of settings and tunables.
 
-`python -m ctdbpy.config.manuals.reference settings.md` prints docs/settings.md. With `ctdbpy.conf.5` it prints the
-manual page.
+`python -m ctdbpy.config.manuals.reference settings.md` prints docs/settings.md. With `ctdbpy.conf.5` it
+prints the manual page.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def settings_markdown() -> str:
     """Return docs/settings.md."""
     lines = [
         "<!-- SPDX-License-Identifier: GPL-3.0-or-later -->",
-        "<!-- Made by `python -m ctdbpy.config.manuals.reference settings.md`: change the tables, not this file. -->",
+        "<!-- Made by `python -m ctdbpy.config.manuals.reference settings.md`: change the tables only. -->",
         "# Settings and tunables",
         "",
         "A *setting* is read from `/etc/ctdb/ctdb.conf` when the daemon starts. A *tunable* is a number that",
@@ -69,7 +69,7 @@ def settings_manual() -> str:
     """Return docs/man/ctdbpy.conf.5 in man(7)'s markup."""
     lines = [
         '.\\" SPDX-License-Identifier: GPL-3.0-or-later',
-        '.\\" Made by python -m ctdbpy.config.manuals.reference ctdbpy.conf.5: change the tables, not this file.',
+        '.\\" Made by python -m ctdbpy.config.manuals.reference ctdbpy.conf.5: change the tables only.',
         '.TH CTDBPY.CONF 5 "" ctdbpy "File formats"',
         ".SH NAME",
         "ctdbpy.conf \\- settings and tunables of ctdbpyd",

@@ -24,15 +24,15 @@ _SECRET_BYTES_MAX: Final = 16 * 1024
 BYTE_ORDER_MARK: Final = "\ufeff"
 _UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
-#: Characters that look like a blank, or are invisible. Joiners (U+200C, U+200D) are part of some languages.
+#: Characters that look like a space, or are invisible. Joiners (U+200C, U+200D) are part of some languages.
 _BLANKS: Final = "\u00a0\u1680\u2000-\u200a\u202f\u205f\u3000"
 _NOTHING: Final = "\u00ad\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff"
 _UNSEEN: Final = re.compile(f"[{_BLANKS}{_NOTHING}]")
 _IS_BLANK: Final = re.compile(f"[{_BLANKS}]")
 _NAMES: Final = {
-    "\u00a0": "a non-breaking blank",
-    "\u202f": "a non-breaking blank",
-    "\u200b": "a blank without width",
+    "\u00a0": "a non-breaking space",
+    "\u202f": "a non-breaking space",
+    "\u200b": "a zero-width space",
     "\u00ad": "a soft hyphen",
     BYTE_ORDER_MARK: "a byte-order mark",
 }
@@ -154,7 +154,7 @@ def _unseen(text: str, is_secret: bool) -> Iterator[tuple[int, str]]:
 def _named(line: str, position: int, is_secret: bool) -> str:
     letter = line[position]
     is_blank = _IS_BLANK.match(letter) is not None
-    name = _NAMES.get(letter, "an unusual blank" if is_blank else "a character without width")
+    name = _NAMES.get(letter, "an unusual space" if is_blank else "a zero-width character")
     before, after = _WORD.findall(line[:position]), _WORD.search(line, position + 1)
     if is_secret:
         place = ""
@@ -162,5 +162,5 @@ def _named(line: str, position: int, is_secret: bool) -> str:
         place = f" before '{after.group()}'"
     else:
         place = f" after '{before[-1]}'" if before else ""
-    remedy = "put an ordinary blank there" if is_blank else "remove it"
+    remedy = "put an ordinary space there" if is_blank else "remove it"
     return f"there is {name} (U+{ord(letter):04X}){place}; {remedy}"

@@ -2,7 +2,7 @@
 """The line syntax of ctdb.conf and ctdb.tunables.
 
 Lines are `[section]` or `name = value`. Comments begin with `#` or `;` and take a whole line; a `#` in a
-value belongs to the value. A backslash at the end continues a line. Several blanks count as one.
+value belongs to the value. A backslash at the end continues a line. Several spaces count as one.
 Source: observed from ctdb-config 4.17 with the inputs of tests/unit/config/test_inifile.py.
 """
 
@@ -62,7 +62,7 @@ def parse_items(text: str) -> Iterator[Item]:
 
 
 def _joined_lines(text: str) -> Iterator[tuple[int, str]]:
-    """Yield (number, line), without comments and empty lines. Joins continued lines and reduces blanks."""
+    """Yield (number, line), without comments and empty lines. Joins continued lines and collapses spaces."""
     lines = enumerate(text.split("\n"), start=1)
     for number, raw in lines:
         line = _BLANKS.sub(" ", raw).lstrip(" ")

@@ -37,7 +37,7 @@ _WORDS: Final = {**dict.fromkeys(("true", "yes", "on"), True), **dict.fromkeys((
 
 
 def truth(text: str) -> bool:
-    """Parse yes or no, also true, false, on, off, 1 and 0. Raises Invalid."""
+    """Parse yes or no, also true, false, on, off, 1 and 0. Raises InvalidValue."""
     found = {"1": True, "0": False}.get(text, _WORDS.get(text.lower()))
     if found is None:
         raise Invalid("write yes or no")
@@ -47,7 +47,7 @@ def truth(text: str) -> bool:
 def whole_number(text: str, unit: str = "") -> int:
     """Parse a quantity and convert it to `unit`: s, ms or us for times, bytes for sizes, flag for yes and no.
 
-    Raises Invalid if the text is not a number, has a unit of another kind, or is not a whole number of
+    Raises InvalidValue if the text is not a number, has a unit of another kind, or is not a whole number of
     `unit`.
     """
     text = text.strip()
@@ -73,7 +73,7 @@ def whole_number(text: str, unit: str = "") -> int:
 
 
 def spoken(value: int, unit: str) -> str:
-    """A value for people."""
+    """Format a value with its unit."""
     if unit == "flag":
         return f"{value} ({'yes' if value else 'no'})"
     return f"{value} {unit}".rstrip()

@@ -93,7 +93,7 @@ def read_integer(least: int) -> Callable[[str, Context], int]:
 def c_integer(digits: str) -> int:
     """Parse a number as C does: 0x begins a hexadecimal number, 0 an octal one (up to the first other digit).
 
-    Raises Invalid for more digits than any setting can have.
+    Raises InvalidValue for more digits than any setting can have.
     """
     if len(digits) > DIGITS_MAX:
         raise Invalid("the number is far too long")
@@ -108,7 +108,7 @@ def c_integer(digits: str) -> int:
 
 
 def octal_note(digits: str) -> str:
-    """A warning for a number that is octal because of its leading 0, probably by mistake; "" for others."""
+    """A warning for a number that is octal because of its leading 0, probably by accident; "" for others."""
     digits = digits.lstrip("+-")
     if not digits.isdecimal() or c_integer(digits) == int(digits):
         return ""

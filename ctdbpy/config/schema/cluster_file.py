@@ -36,7 +36,7 @@ class ClusterNode:
     deleted: bool = False
     settings: tuple[Given, ...] = ()
     tunables: tuple[tuple[str, int], ...] = ()
-    #: What can switch it off, in the order in which it is tried.
+    #: Its fence devices, in the order in which they are tried.
     fences: Levels = ()
     site: str = ""
     line: int = field(default=0, compare=False)
@@ -83,7 +83,7 @@ class ClusterFile:
     """The whole file. `source` is its name in errors, `digest` identifies its `text`.
 
     main_site: As written; "" if the file does not name it.
-    too_low: A message for each tunable that is left out because it is below its floor.
+    below_minimum: A message for each tunable that is ignored because its value is too low.
     """
 
     source: str

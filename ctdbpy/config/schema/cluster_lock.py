@@ -23,7 +23,7 @@ def read_lock(text: str, context: Context) -> str:
     """Parse the setting. Returns "" for no lock.
 
     A relative path is relative to the root directory, as for upstream's daemon when it runs as a service.
-    Raises Invalid if such a path is on a disk that only this host can see.
+    Raises InvalidValue if such a path is on a disk that only this host can see.
     """
     if text.lower() in NO_LOCK:
         return ""

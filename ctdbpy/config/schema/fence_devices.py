@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Fence devices: what can switch off a node, as written in cluster.yaml.
+"""Fence devices, as written in cluster.yaml.
 
 Source: docs/fencing.md.
 """
@@ -10,21 +10,21 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-#: Time limit for a device, in seconds, if the file sets none.
+#: Timeout for a device, in seconds, if the file sets none.
 TIMEOUT_S: Final = 20
 #: The same for the shared disk. A node that runs answers within two seconds.
 DISK_TIMEOUT_S: Final = 5
-#: The same for an agent. Agents end by themselves, but wait up to 150 s for a host in a cloud to go off.
+#: The same for an agent. Agents have their own timeouts, but wait up to 150 s for a cloud host to stop.
 AGENT_TIMEOUT_S: Final = 180
-#: These agents take a node's key off the disks, and the node has to register it again at each start.
+#: These agents remove a node's SCSI reservation key, and the node has to register it again at each start.
 _NEED_UNFENCING: Final = ("fence_scsi", "fence_mpath")
 
 
 class Kind(Enum):
     """Kinds of fence devices. The value is the key in cluster.yaml.
 
-    IPMI     the management controller of a host, built in
-    SNMP     a network power switch, built in
+    IPMI     the BMC of a host, built in
+    SNMP     a switched PDU, built in
     AGENT    a program of the package fence-agents
     COMMAND  a program of the administrator's own
     DISK     the node itself, which is asked by the disk heartbeat to give up its records and addresses
@@ -45,7 +45,7 @@ class Kind(Enum):
 
     @property
     def timeout_s(self) -> int:
-        """Time limit for a device of this kind if the file sets none."""
+        """Timeout for a device of this kind if the file sets none."""
         return {Kind.DISK: DISK_TIMEOUT_S, Kind.AGENT: AGENT_TIMEOUT_S}.get(self, TIMEOUT_S)
 
 
@@ -53,7 +53,7 @@ class Kind(Enum):
 class FenceDevice:
     """One device for one node.
 
-    target: address of a controller or switch, name of an agent, or a command.
+    target: address of a BMC or PDU, name of an agent, or a command.
     secrets: option -> file with its value.
     delay_s: wait this long before the device is used.
     """
@@ -69,7 +69,7 @@ class FenceDevice:
 
     @property
     def title(self) -> str:
-        """What to call it in messages. Arguments of a command may be secret, so they are left out."""
+        """Its name in messages. Arguments of a command may be secret, so they are left out."""
         if self.name:
             return self.name
         options = dict(self.options)
@@ -94,7 +94,7 @@ class FenceDevice:
         if self.kind is Kind.AGENT and self.target.rpartition("/")[2] in _NEED_UNFENCING:
             return (
                 "it needs unfencing before the cluster file system is mounted, which ctdbpyd does not do; "
-                "use a device that takes the power, or let Pacemaker fence"
+                "use a power fencing device, or let Pacemaker fence"
             )
         return ""
 
@@ -106,7 +106,7 @@ Levels = tuple[tuple[FenceDevice, ...], ...]
 
 @dataclass(frozen=True, slots=True)
 class SwitchModel:
-    """How a power switch speaks SNMP: `status` and `control` are object identifiers with {outlet} in them."""
+    """The SNMP interface of a PDU: `status` and `control` are object identifiers with {outlet} in them."""
 
     status: str
     control: str

@@ -172,5 +172,5 @@ def _mounts(text: str) -> dict[str, Mount]:
 
 
 def _plain(text: str) -> str:
-    """Decode blanks and other special characters, which mountinfo writes as in \\040."""
+    """Decode spaces and other special characters, which mountinfo writes as in \\040."""
     return _ESCAPED.sub(lambda found: chr(int(found.group(1), 8)), text)

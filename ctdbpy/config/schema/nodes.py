@@ -42,7 +42,7 @@ class NodeAddress:
 
 
 def remarks(nodes: Sequence[NodeAddress], source: str) -> Iterator[str]:
-    """A warning for each line that is a node only by mistake.
+    """A warning for each line that is a node only by accident.
 
     For example, a comment counts as a deleted node and changes the numbers of all nodes below it.
     """
@@ -90,7 +90,7 @@ def nodes_text(name: str) -> str:
 
 
 def parse_nodes(text: str, source: str) -> tuple[NodeAddress, ...]:
-    """Parse the text of a nodes file; `source` is its name for errors. Raises ConfigError for wrong lines."""
+    """Parse a nodes file; `source` is its name for errors. Raises ConfigError for invalid lines."""
     nodes, mistakes = nodes_of_lines(text, source)
     if mistakes:
         raise ConfigError(mistakes)
@@ -98,7 +98,7 @@ def parse_nodes(text: str, source: str) -> tuple[NodeAddress, ...]:
 
 
 def nodes_of_lines(text: str, source: str) -> tuple[tuple[NodeAddress, ...], str]:
-    """A node for each line, also for a wrong one, and an error text for the wrong lines or ""."""
+    """A node for each line, also for an invalid one, and an error text for the invalid lines or ""."""
     nodes: list[NodeAddress] = []
     problems: list[str] = []
     seen: dict[str, int] = {}
@@ -108,7 +108,7 @@ def nodes_of_lines(text: str, source: str) -> tuple[tuple[NodeAddress, ...], str
             continue
         pnn = len(nodes)
         if line.startswith("#"):
-            # No remark for a single word, such as #gone: it probably marks a deleted node.
+            # No warning for a single word, such as #gone: it probably marks a deleted node.
             remark = line if " " in line and not parse_address(line.lstrip("#").split()[0]) else ""
             nodes.append(NodeAddress(pnn, DELETED_ADDRESS, deleted=True, line=number, remark=remark))
             continue
@@ -123,7 +123,7 @@ def nodes_of_lines(text: str, source: str) -> tuple[tuple[NodeAddress, ...], str
             )
         else:
             seen[address] = number
-        # A wrong line also gets a pnn, so that the numbers of later lines in messages are right.
+        # An invalid line also gets a pnn, so that the numbers of later lines in messages are right.
         nodes.append(NodeAddress(pnn, address or line, line=number))
     if not problems and not seen:
         problems.append(
@@ -152,7 +152,7 @@ def node_port(port: int | None) -> int:
 
 
 def _output_of(command: str) -> str:
-    """Run a nodes command and return its output. Blanks separate the arguments; there is no quoting."""
+    """Run a nodes command and return its output. Spaces separate the arguments; there is no quoting."""
     argv = command.split()
     if not argv:
         raise ConfigError(

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 class Today(NamedTuple):
     """The current option in ctdb.conf for an old name.
 
-    only: If set, the only value of the old name that had an effect. value: What to write for it today.
+    old_value: If set, the only value of the old name that had an effect. value: What to write for it today.
     """
 
     section: str
@@ -46,7 +46,7 @@ TUNABLES: Final = {
 }
 #: Old tunables that chose how addresses are distributed, and the IPAllocAlgorithm that does so today.
 ALGORITHMS: Final = {("deterministicips", "1"): "0"}
-#: Tunables that not even upstream's table has any more. A similar name of today means something else.
+#: Tunables that not even upstream's table has any more. A similar current name means something else.
 FORGOTTEN_TUNABLES: Final = frozenset({"noiptakeoverondisabled", "monitorretry"})
 #: Names that ctdb.conf had from 4.9 to 4.15, and names that users often write by mistake.
 RENAMED: Final = {

@@ -38,7 +38,7 @@ def ignored_words(addresses: Iterable[PublicAddress], source: str) -> Iterator[s
             names = ",".join(each.interfaces)
             yield (
                 f"{source}:{each.line}: '{each.ignored}' has no effect, '{each.address}' can only use "
-                f"{names}; write several interfaces with commas and without blanks"
+                f"{names}; write several interfaces with commas and without spaces"
             )
 
 
@@ -55,13 +55,13 @@ def labels(addresses: Iterable[PublicAddress], source: str) -> Iterator[str]:
 
 
 def load_public_addresses(path: Path) -> tuple[PublicAddress, ...]:
-    """Read the file. Returns () if it is missing or empty. Raises ConfigError that lists all wrong lines."""
+    """Read the file. Returns () if it is missing or empty. Raises ConfigError with all invalid lines."""
     text = read_text(path)
     return parse_public_addresses(text, str(path)) if text is not None else ()
 
 
 def parse_public_addresses(text: str, source: str) -> tuple[PublicAddress, ...]:
-    """Parse the file's text; `source` is its name for errors. Raises ConfigError for all wrong lines."""
+    """Parse the file's text; `source` is its name for errors. Raises ConfigError for all invalid lines."""
     addresses, mistakes = valid_public_addresses(text, source)
     if mistakes:
         raise ConfigError(mistakes)
@@ -69,7 +69,7 @@ def parse_public_addresses(text: str, source: str) -> tuple[PublicAddress, ...]:
 
 
 def valid_public_addresses(text: str, source: str) -> tuple[tuple[PublicAddress, ...], str]:
-    """The addresses of the valid lines, and an error text for the wrong lines or ""."""
+    """The addresses of the valid lines, and an error text for the invalid lines or ""."""
     found: dict[str, PublicAddress] = {}
     problems: list[str] = []
     for number, raw in enumerate(text.split("\n"), start=1):
@@ -90,7 +90,7 @@ def valid_public_addresses(text: str, source: str) -> tuple[tuple[PublicAddress,
 
 
 def parse_address_with_prefix(text: str) -> tuple[str, int] | str:
-    """Parse ADDRESS/BITS. Returns address and prefix length, or a text: the mistake and its remedy."""
+    """Parse ADDRESS/BITS. Returns address and prefix length, or a text: the error and its remedy."""
     host, slash, bits = text.rpartition("/")
     if not slash:
         return "the prefix length is missing; write ADDRESS/BITS"
@@ -102,7 +102,7 @@ def parse_address_with_prefix(text: str) -> tuple[str, int] | str:
         if (length := _length_of(bits)) is not None:
             return f"'{bits}' is a netmask; write {host}/{length}"
         if length_alone := re.match("([0-9]{1,3})[,;]", bits):
-            return f"a blank is missing after '{host}/{length_alone[1]}'"
+            return f"a space is missing after '{host}/{length_alone[1]}'"
         return f"'{bits}' is not a prefix length from 0 to {bits_max}"
     return address, int(bits)
 
@@ -125,7 +125,7 @@ def why_not_interfaces(names: tuple[str, ...]) -> str | None:
 
 
 def _parse_line(line: str) -> PublicAddress | str:
-    """Parse a line. Returns a text with the mistake and its remedy if the line is wrong."""
+    """Parse a line. Returns a text with the error and its remedy if the line is wrong."""
     words = line.split()
     parsed = parse_address_with_prefix(words[0])
     if isinstance(parsed, str):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The options of event scripts and their valid values.
 
-Scripts check their options only when an event runs. With this table, mistakes are found earlier. A test
+Scripts check their options only when an event runs. With this table, errors are found earlier. A test
 checks that the table has the options that the scripts and services read.
 """
 
@@ -19,12 +19,12 @@ from ctdbpy.config.schema.old_names import advice
 
 PORT_MAX: Final = 65535
 PERCENT_MAX: Final = 100
-#: Highest limit for the load, in percent. 100 is one process that always runs, for each processor.
+#: Highest limit for the load, in percent. 100 is one process that always runs, for each CPU.
 LOAD_MAX: Final = 10_000
 
 
 class Rule(NamedTuple):
-    """A description of the valid values, and a function that raises ValueError or Invalid for others."""
+    """A description of the valid values, and a function that raises ValueError or InvalidValue for others."""
 
     words: str
     read: Callable[[str], object]
@@ -114,7 +114,7 @@ VARIABLES: Final = {
     "CTDB_LVS_PUBLIC_IP": Rule("an IPv4 address", IPv4Address),
     "CTDB_MAX_CORRUPT_DB_BACKUPS": number(),
     "CTDB_MONITOR_FILESYSTEM_USAGE": Rule(
-        "DIRECTORY:WARN[:UNHEALTHY] in percent, several with blanks between", _each(read_directory_limits)
+        "DIRECTORY:WARN[:UNHEALTHY] in percent, several with spaces between", _each(read_directory_limits)
     ),
     "CTDB_MONITOR_HOSTS": _TEXT,
     "CTDB_MONITOR_LOAD": Rule(
@@ -131,7 +131,7 @@ VARIABLES: Final = {
     ),
     "CTDB_NATGW_PUBLIC_IFACE": _TEXT,
     "CTDB_NATGW_PUBLIC_IP": Rule("an address with its mask, as 10.0.0.227/24", _interface_of),
-    "CTDB_NATGW_STATIC_ROUTES": Rule("NETWORK/MASK[@GATEWAY], several with blanks between", _each(_route)),
+    "CTDB_NATGW_STATIC_ROUTES": Rule("NETWORK/MASK[@GATEWAY], several with spaces between", _each(_route)),
     "CTDB_NFS_CALLOUT": _TEXT,
     "CTDB_NFS_CHECKS_DIR": _TEXT,
     "CTDB_NFS_LOCK_PORT": _PORT,
@@ -153,7 +153,7 @@ VARIABLES: Final = {
     "CTDB_PER_IP_ROUTING_TABLE_ID_LOW": _TABLE,
     "CTDB_RPCINFO_LOCALHOST": _TEXT,
     "CTDB_RPCINFO_LOCALHOST6": _TEXT,
-    "CTDB_SAMBA_CHECK_PORTS": Rule("TCP ports, divided by blanks", _each(_PORT.read)),
+    "CTDB_SAMBA_CHECK_PORTS": Rule("TCP ports, separated by spaces", _each(_PORT.read)),
     "CTDB_SAMBA_CHECK_SESSION": _FLAG,
     "CTDB_SAMBA_CHECK_TIMEOUT": number(1),
     "CTDB_SAMBA_INTERFACES_EXTRA": _TEXT,

@@ -89,7 +89,7 @@ def load_ctdb_conf(path: Path) -> tuple[Settings, tuple[str, ...]]:
     """Read ctdb.conf. A missing file gives the defaults. Returns the settings, and warnings for the log.
 
     As in upstream's daemon, unknown sections and options only cause warnings. Scripts have to be in the
-    file's own directory. Raises ConfigError that lists all wrong lines.
+    file's own directory. Raises ConfigError that lists all invalid lines.
     """
     settings, warnings, mistakes = valid_settings(path)
     if mistakes:
@@ -98,7 +98,7 @@ def load_ctdb_conf(path: Path) -> tuple[Settings, tuple[str, ...]]:
 
 
 def valid_settings(path: Path) -> tuple[Settings, tuple[str, ...], str]:
-    """The settings of the valid lines, the warnings, and an error text for the wrong lines or "".
+    """The settings of the valid lines, the warnings, and an error text for the invalid lines or "".
 
     Raises ConfigError if the file cannot be read.
     """

@@ -37,7 +37,7 @@ FILE_SYSTEMS: Final[Mapping[str, FileSystem]] = {
 
 
 def read_storage_driver(text: str, context: Context) -> str:
-    """Return the setting with its names in lower case. Raises Invalid."""
+    """Return the setting with its names in lower case. Raises InvalidValue."""
     if text.startswith("/"):
         return read_command(text, context)
     name, *words = text.split() or [""]

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The table of settings. ctdb.conf is read with it; docs/settings.md and the manual page are made from it.
 
-Rows marked `own` exist only in this daemon. Debian's ctdbd ignores unknown options, so both daemons can use
-the same file. Source: ctdb.conf(5) of 4.17 and of newest master.
+Rows marked `is_extension` exist only in this daemon. Debian's ctdbd ignores unknown options, so both daemons
+can use the same file. Source: ctdb.conf(5) of 4.17 and of newest master.
 """
 
 from __future__ import annotations
@@ -50,12 +50,12 @@ class SettingSpec:
     newest: bool = False
     """Upstream has this option only in releases after 4.17."""
     shared: bool = False
-    """It does harm if nodes have different values."""
+    """The value must be the same on all nodes."""
     unit: str = ""
     """The unit of a number, for `quantities.whole_number`."""
 
     def plain(self, text: str) -> str:
-        """Convert a value from cluster.yaml, such as '5 min', to the form of ctdb.conf. Raises Invalid."""
+        """Convert a YAML value, such as '5 min', to the form of ctdb.conf. Raises InvalidValue."""
         if self.read is read_boolean or (self.read is read_automatic and text.lower() != "auto"):
             return "true" if truth(text) else "false"
         return str(whole_number(text, self.unit)) if self.unit else text
@@ -110,7 +110,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "A lock that only one side of a split cluster can hold, the same on all nodes; none for no lock. "
             "FILE is a full path on the cluster file system. Its directory must exist; the daemon creates "
             "the file, which must never be removed, and locks it as upstream's helper does. !COMMAND is a "
-            "program with arguments separated by blanks, run without a shell. It prints 0 when it has taken "
+            "program with arguments separated by spaces, run without a shell. It prints 0 when it has taken "
             "the lock, 1 if another node holds it, 2 after a timeout, 3 after an error. It runs as long as "
             "it holds the lock, and releases it on SIGTERM."
         ),
@@ -151,7 +151,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "leader_timeout_s",
         "seconds, from 1",
         "5",
-        "If a node has not heard the leader for this time, it calls an election.",
+        "If a node receives nothing from the leader for this time, it calls an election.",
         read_integer(1),
         unit="s",
         shared=True,
@@ -181,7 +181,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "nodes_list",
         "FILE or !COMMAND",
         "/etc/ctdb/nodes",
-        "The nodes file, or a command that prints its contents (full path, arguments separated by blanks, no "
+        "The nodes file, or a command that prints its contents (full path, arguments separated by spaces, no "
         "quoting).",
         read_string,
         newest=True,
@@ -209,11 +209,11 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "FILE [ARGUMENTS]",
         "none",
         (
-            "Program that switches off a lost node before the others continue without it. The leader runs it "
+            "Program that fences a lost node before the others continue without it. The leader runs it "
             "without a shell as 'FILE ARGUMENTS off PNN ADDRESS', with the node's private address. Status 0 "
             "means that the node is certainly off. After any other status, or a timeout, it is run again. "
             "Until it succeeds, the others neither recover databases nor take over the node's addresses. "
-            "FILE is a full path, and blanks separate the arguments. Needs a quorum."
+            "FILE is a full path, and spaces separate the arguments. Needs a quorum."
         ),
         read_command,
         own=True,
@@ -225,7 +225,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "fence_timeout_s",
         "seconds, from 1",
         "20",
-        "Time limit for the fence command and for the storage driver.",
+        "Timeout for the fence command and for the storage driver.",
         read_integer(1),
         unit="s",
         own=True,
@@ -296,7 +296,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "number, from 7",
         "31",
         (
-            "How long this node's way to that disk may hang, as OCFS2 counts it: timeout in seconds / 2 + 1. "
+            "How long this node's path to the disk may hang, as OCFS2 counts it: timeout in seconds / 2 + 1. "
             "31 means 60 s. It must be more than multipath or iSCSI need to change the path. After that time "
             "a node gives its addresses to nodes that reach the disk. If none does, all go on."
         ),
@@ -337,7 +337,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "allow",
         (
             "Whether links between nodes may be plain. Nodes that have the cluster key make their links "
-            "secure in any case. allow: a link begins plainly, and is secure a moment later if both nodes "
+            "secure in any case. allow: a link starts as plain, and is secure a moment later if both nodes "
             "can. prefer: it is plain only if the other node cannot do better. require: there are no plain "
             "links (docs/security.md)."
         ),

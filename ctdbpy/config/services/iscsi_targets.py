@@ -103,13 +103,13 @@ def _target(fields: dict[str, Any]) -> Target:
 
 
 def load(path: Path) -> Declaration | None:
-    """Read the file, None if it does not exist. Raises ConfigError that lists all wrong lines."""
+    """Read the file, None if it does not exist. Raises ConfigError that lists all invalid lines."""
     text = read_text(path)
     return None if text is None else parse(text, str(path))
 
 
 def parse(text: str, source: str) -> Declaration:
-    """Parse the file's text; `source` is its name for errors. Raises ConfigError for all wrong lines."""
+    """Parse the file's text; `source` is its name for errors. Raises ConfigError for all invalid lines."""
     return _Reader(source).read(parse_yaml(text, source))
 
 
@@ -126,7 +126,7 @@ def number_of(target: str) -> int:
 
 
 class _Reader:
-    """Reads the tree once and collects all problems. Wrong entries are missing in the result."""
+    """Reads the tree once and collects all problems. Invalid entries are missing in the result."""
 
     def __init__(self, source: str) -> None:
         self._source = source
@@ -169,7 +169,7 @@ class _Reader:
             self._say(
                 tree.line,
                 f"'{text}' is not the name of a target; write it as iqn.YEAR-MONTH.DOMAIN:WORD, "
-                "in small letters, with a domain that was yours in that month, reversed",
+                "in lower case, with a domain that was yours in that month, reversed",
             )
             return text
         self._once(self._names, text, tree.line, f"target '{text}'", "give one of them another name")
@@ -217,7 +217,7 @@ class _Reader:
             except ValueError:
                 self._say(
                     item.line,
-                    f"'{text}' is no initiator; write its name (iqn...), its address, its network or 'any'",
+                    f"'{text}' is not an initiator; write its name (iqn...), address or network, or 'any'",
                 )
 
     def _sharing(self, tree: Tree | None, name: str, initiators: tuple[str, ...], line: int) -> None:
@@ -258,7 +258,7 @@ class _Reader:
             return user, ""
         if _SECRET.fullmatch(secret) is None:
             self._say(
-                where, f"'{path}' has no password of 12 to 16 letters, digits and signs; write one there"
+                where, f"'{path}' has no password of 12 to 16 printable ASCII characters; write one there"
             )
         if self._passwords.setdefault((address, user), secret) != secret:
             self._say(
@@ -282,7 +282,7 @@ class _Reader:
             self._once(numbers, str(number), item.line, f"LUN {number}", "give one of them another number")
             file = self._file(fields.get("file"), item.line)
             identifier = self._matching(
-                fields, "identifier", _IDENTIFIER, "32 hexadecimal digits in small letters, the first a 6"
+                fields, "identifier", _IDENTIFIER, "32 hexadecimal digits in lower case, the first a 6"
             ) or identifier_of(target, number)
             serial = self._matching(fields, "serial", _SERIAL, "letters, digits, '.', '_' and '-'")
             if serial is not None and len(serial) > SERIAL_MAX:
@@ -328,7 +328,7 @@ class _Reader:
         if not text.startswith("/") or "," in text or not text.isprintable():
             self._say(
                 tree.line,
-                f"'{text}' cannot be used: tgtd takes whole paths (/...) without commas; rename the file",
+                f"'{text}' cannot be used: tgtd needs absolute paths (/...) without commas; rename the file",
             )
             return text
         path = os.path.normpath(text)
@@ -388,7 +388,7 @@ class _Reader:
             self._say(line, f"{what} is on line {seen[key]} already; {mend}")
 
     def _miss(self, tree: Tree | None, line: int, text: str) -> None:
-        """Report a missing value. A wrong value in its place (`tree`) has been reported already."""
+        """Report a missing value. An invalid value in its place (`tree`) has been reported already."""
         if tree is None:
             self._say(line, text)
 

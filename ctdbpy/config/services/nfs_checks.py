@@ -57,7 +57,7 @@ def check_files(directory: Path) -> list[Path]:
 
 
 def read_check(file: Path) -> Check:
-    """Read a check file. Raises ConfigError that lists all wrong lines."""
+    """Read a check file. Raises ConfigError that lists all invalid lines."""
     service = file.name.split(".", 2)[1]
     check = Check(service)
     own: list[tuple[str, str]] = []
@@ -104,7 +104,7 @@ def _with(check: Check, own: list[tuple[str, str]], name: str, value: str | None
             | "service_stats_cmd"
         ):
             if any(letter.isspace() and letter not in " \t" for letter in value):
-                raise ValueError("it has a character that only looks like a blank; type the blanks again")
+                raise ValueError("it has a character that only looks like a space; type the spaces again")
             own.append((name, value))
             return check
         case _:

@@ -22,7 +22,7 @@ CLUSTERS: Final = Path("/etc/ocfs2/cluster.conf")
 PORT_DEFAULT: Final = 7777
 #: The kernel has one heartbeat block for each number below this.
 NODES_MAX: Final = 255
-#: A file system has room for this much of its cluster's name.
+#: A file system stores this many characters of its cluster's name.
 NAME_MAX: Final = 16
 #: The stack's own name. Others, such as pcmk, have their nodes from another cluster manager.
 OWN_STACK: Final = "o2cb"
@@ -33,13 +33,13 @@ ENABLED: Final = "O2CB_ENABLED"
 STACK: Final = "O2CB_STACK"
 CLUSTER: Final = "O2CB_BOOTCLUSTER"
 THRESHOLD: Final = "O2CB_HEARTBEAT_THRESHOLD"
-#: A node writes its heartbeat once in this time.
+#: A node writes its disk heartbeat at this interval.
 LOOP_S: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
 class Number:
-    """A number among the settings. attribute: the kernel's name of it, below the cluster in configfs."""
+    """A numeric setting. attribute: its file below the cluster in configfs."""
 
     variable: str
     title: str
@@ -101,7 +101,7 @@ def limit_s(threshold: int) -> int:
 
 
 def threshold_for(wait_s: float) -> int:
-    """The least threshold with which a node outlives a disk that is silent for this time."""
+    """The lowest threshold with which a node survives a disk stall of this length."""
     return int(wait_s // LOOP_S) + 2
 
 
@@ -124,7 +124,7 @@ def read_settings(path: Path) -> dict[str, str]:
 
 
 def number_of(settings: Settings, number: Number) -> int:
-    """The value that has effect: the kernel's default, if none is set or if it is not a number."""
+    """The effective value: the kernel's default, if none is set or if it is not a number."""
     text = settings.get(number.variable, "")
     return int(text) if text.isascii() and text.isdecimal() else number.default
 
@@ -177,7 +177,7 @@ class StackNode:
 
 @dataclass(frozen=True, slots=True)
 class StackCluster:
-    """A cluster in cluster.conf. count: the number of nodes that the file says, None if it says none.
+    """A cluster in cluster.conf. count: the number of nodes that the file declares, or None.
 
     regions: the file systems that carry global heartbeats.
     """
@@ -194,13 +194,13 @@ _Stanza = tuple[str, int, dict[str, tuple[str, int]]]
 
 
 def read_clusters(path: Path = CLUSTERS) -> tuple[StackCluster, ...]:
-    """All clusters of the file, none if there is no file. Raises ConfigError with all mistakes."""
+    """All clusters of the file, none if there is no file. Raises ConfigError with all errors."""
     text = read_text(path)
     return () if text is None else parse_clusters(text, str(path))
 
 
 def parse_clusters(text: str, source: str) -> tuple[StackCluster, ...]:
-    """The clusters of cluster.conf. Raises ConfigError with all mistakes."""
+    """The clusters of cluster.conf. Raises ConfigError with all errors."""
     problems: list[str] = []
     stanzas = list(_stanzas(text, problems))
     clusters: dict[str, StackCluster] = {}
@@ -248,7 +248,7 @@ def clusters_text(clusters: Iterable[StackCluster]) -> str:
 
 
 def cluster_slips(cluster: StackCluster) -> Iterator[str]:
-    """Mistakes within one cluster, each with its line."""
+    """Errors within one cluster, each with its line."""
     if cluster.count is not None and cluster.count != len(cluster.nodes):
         counted = (
             f"node_count is {cluster.count}, but cluster '{cluster.name}' has {len(cluster.nodes)} nodes"
@@ -302,7 +302,7 @@ def _node(fields: dict[str, tuple[str, int]], line: int, problems: list[str]) ->
 def address_problem(text: str) -> str:
     """Why OCFS2 cannot use an address, "" if it can."""
     if parse_address(text) is None or ":" in text:
-        return f"'{text}' is no IPv4 address, and OCFS2 uses no others"
+        return f"'{text}' is not an IPv4 address, and OCFS2 uses no others"
     return ""
 
 

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds mistakes and risks in a configuration that is well-formed."""
+"""Finds errors and risks in a configuration that is well-formed."""

@@ -14,9 +14,9 @@ from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
 from ctdbpy.config.schema.fence_devices import FenceDevice, Kind
 
 _PORTS: Final = {Kind.IPMI: "623", Kind.SNMP: "161"}
-#: Options by which an agent is told which machine to switch. Without them it is told the node's address.
+#: Options that name the machine for a fence agent. Without them, the agent gets the node's address.
 _PLUGS: Final = frozenset({"nodename", "plug", "port", "uuid"})
-#: Agents for the controller of one host. They switch that host, whatever name they get.
+#: Agents for the BMC of one host. They fence that host, whatever name they get.
 _CONTROLLERS: Final = re.compile(
     r"fence_(ipmilan(plus)?|idrac|ilo\d?(_ssh|_mp)?|imm|redfish|amt(_ws)?|rs[ab])"
 )
@@ -26,7 +26,7 @@ _AGENTS: Final = "/usr/sbin"
 
 
 def shared_devices(file: ClusterFile) -> Iterator[str]:
-    """A mistake for each device that switches the same machine as a device of another node."""
+    """An error for each device that fences the same machine as a device of another node."""
     owners: dict[tuple[object, ...], tuple[ClusterNode, FenceDevice]] = {}
     for node, device in _devices(file):
         if (machine := _machine(device)) is not None:
@@ -40,14 +40,14 @@ def shared_devices(file: ClusterFile) -> Iterator[str]:
 
 
 def unsupported_devices(file: ClusterFile) -> Iterator[str]:
-    """A mistake for each device that the cluster cannot rely on."""
+    """An error for each device that the cluster cannot rely on."""
     for _node, device in _devices(file):
         if why := device.why_unsupported:
             yield f"{file.source}:{device.line}: '{device.target}' is not supported: {why}"
 
 
 def missing_programs(file: ClusterFile, own_address: str | None) -> list[str]:
-    """A mistake for each agent or command that this host needs to fence another node, and does not have."""
+    """An error for each agent or command that this host needs to fence another node, and does not have."""
     path = f"{_AGENTS}:{os.environ.get('PATH', os.defpath)}"
     missing: dict[str, str] = {}
     for node, device in _devices(file):
@@ -68,7 +68,7 @@ def _devices(file: ClusterFile) -> Iterator[tuple[ClusterNode, FenceDevice]]:
 
 
 def _machine(device: FenceDevice) -> tuple[object, ...] | None:
-    """What identifies the machine that a device switches. None if that depends on the node to be fenced."""
+    """What identifies the machine that a device fences. None if that depends on the node to be fenced."""
     options = dict(device.options)
     if device.kind.is_built_in:
         port = int(options.get("port", _PORTS[device.kind]))

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Finds values that are well-formed, but endanger the service: alone, together, or on this host.
 
-A new cluster file with such a mistake is refused. Files that a node has already still load, because an
-earlier release may have accepted them: the daemon starts, and reports the mistake.
+A new cluster file with such an error is refused. Files that a node has already still load, because an
+earlier release may have accepted them: the daemon starts, and reports the error.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ PREFIX_MIN: Final = 8
 
 
 def file_mistakes(file: ClusterFile) -> list[str]:
-    """The mistakes that can be found in a cluster file on any host."""
+    """The errors that can be found in a cluster file on any host."""
     conflicts = (tunables_for(file, node).conflict() for node in file.nodes if not node.deleted)
     return [
         *file.too_low,
@@ -34,7 +34,7 @@ def file_mistakes(file: ClusterFile) -> list[str]:
 
 
 def mistakes_of(configuration: Configuration) -> list[str]:
-    """The mistakes in a node's configuration, and the programs that this host lacks for it."""
+    """The errors in a node's configuration, and the programs that this host lacks for it."""
     if (file := configuration.cluster) is not None:
         return [*file_mistakes(file), *missing_programs(file, configuration.settings.node_address)]
     found = list(_short_prefixes(configuration.public_addresses, configuration.public_addresses_source))
@@ -44,7 +44,7 @@ def mistakes_of(configuration: Configuration) -> list[str]:
 
 
 def fixed_addresses(configuration: Configuration, public: Collection[str]) -> list[str]:
-    """A mistake for each public address that is an address of this host itself.
+    """An error for each public address that is an address of this host itself.
 
     public: The addresses that the cluster may have put on this host.
     """

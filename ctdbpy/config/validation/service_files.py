@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds mistakes in files of event scripts and services before an event runs."""
+"""Finds errors in files of event scripts and services before an event runs."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _CURLY: Final = "\u2018\u2019\u201a\u201b\u201c\u201d\u201e\u201f\u00ab\u00bb"
 
 
 class Remark(NamedTuple):
-    """A mistake, or another remark for the administrator."""
+    """An error or a warning about a file."""
 
     text: str
     is_mistake: bool = True
@@ -51,7 +51,7 @@ def check_service_files(
 ) -> Iterator[Remark]:
     """Check the options and files of all services.
 
-    cluster: The cluster file, None if upstream's files are used. configuration: None if it has mistakes;
+    cluster: The cluster file, None if upstream's files are used. configuration: None if it has errors;
     checks that need it are then left out.
     """
     options: list[_Option] = []
@@ -81,7 +81,7 @@ def check_service_files(
 
 
 def _read_options(script: str, path: Path, base: str, options: list[_Option]) -> Iterator[Remark]:
-    """Add the file's options to `options`. Yields a remark for each line that the shell reads differently."""
+    """Add the file's options to `options`. Yields an error for each line that the shell reads differently."""
     try:
         text = read_text(path, any_bytes=True)
     except ConfigError as error:
@@ -117,7 +117,7 @@ def _syntax_errors(text: str, path: Path) -> Iterator[str]:
 
 
 def _check_scripts(options: Iterable[_Option], paths: Paths) -> Iterator[Remark]:
-    """Remarks about options for event scripts that do not exist."""
+    """Warnings about options for event scripts that do not exist."""
     brought = {path.stem for path in (paths.data / "events" / "legacy").glob("*.script")}
     if not brought:
         return  # The package's scripts are not installed, so it is unknown which ones exist.

@@ -73,7 +73,7 @@ def _script_with(name: str, file: ClusterFile) -> str:
 
 
 def _as_written(keys: Keys, data: Any, heading: str | int = "") -> Keys:
-    """The keys as the file spells them: tunables in any case, scripts with or without their ending."""
+    """The keys as the file spells them: tunables in any case, scripts with or without their suffix."""
     if not keys or isinstance(data, str):
         return keys
     key, *rest = keys

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Explains YAML errors: finds the typing mistake behind the parser's message, and its line."""
+"""Explains YAML errors: finds the typo behind the parser's message, and its line."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ _DASH: Final = re.compile(r"[ ]*([\u2010-\u2015\u2022\u2212\u00b7*\u2023\u25e6])
 _TIGHT_DASH: Final = re.compile(r"[ ]*-([A-Za-z][A-Za-z ]*:)")
 _TIGHT_COLON: Final = re.compile(r"[ ]*(?:- +)?\{?([A-Za-z][A-Za-z ]*):[^ ]")
 _FIRST: Final = re.compile(r"(?:found character|node content, but found) ('[^<]')")
-_INDENT: Final = "its indentation differs from the lines that it belongs to; use as many blanks as they have"
+_INDENT: Final = "its indentation differs from the lines that it belongs to; use as many spaces as they have"
 
 
 def explain(error: yaml.MarkedYAMLError, text: str) -> tuple[int, str]:
-    """The line of the mistake, from 1, and a text that says what is wrong and how to correct it."""
+    """The line of the error, from 1, and a text that says what is wrong and how to correct it."""
     lines = text.split("\n")
     found = _number(error.problem_mark or error.context_mark, text)
     began = _number(error.context_mark or error.problem_mark, text)
     problem, context = error.problem or "", error.context or ""
     if "'\\t'" in problem:
-        return found, "there is a tab where only blanks are allowed; indent with blanks"
+        return found, "there is a tab where only spaces are allowed; indent with spaces"
     for number in dict.fromkeys((began, found - 1, found)):
         if 0 < number <= len(lines) and (slip := _slip(lines[number - 1])):
             return number, slip
@@ -46,7 +46,7 @@ def explain(error: yaml.MarkedYAMLError, text: str) -> tuple[int, str]:
         opened = (number for number in range(len(lines), 0, -1) if _opens(lines[number - 1]))
         return next(opened, began), "a '[' or '{' is not closed"
     if "another document" in problem:
-        return found, "a second YAML text begins here ('---'); keep one of them"
+        return found, "a second YAML document begins here ('---'); keep one of them"
     if "<document start>" in problem:
         return found, "this belongs to nothing above it; write names with values (NAME: VALUE)"
     hint = f" ({context})" if context else ""
@@ -54,15 +54,15 @@ def explain(error: yaml.MarkedYAMLError, text: str) -> tuple[int, str]:
 
 
 def _slip(line: str) -> str:
-    """A mistake that is visible in this line alone, "" if there is none."""
+    """An error that is visible in this line alone, "" if there is none."""
     if line.startswith("```"):
         return "the line belongs to the page that the text was copied from; remove it"
     if dash := _DASH.match(line):
-        return f"'{dash[1]}' is not the sign for an entry of a list; write '-'"
+        return f"'{dash[1]}' does not begin a list item; write '-'"
     if tight := _TIGHT_DASH.match(line):
-        return f"a blank is missing between '-' and '{tight[1]}'"
+        return f"a space is missing between '-' and '{tight[1]}'"
     if tight := _TIGHT_COLON.match(line):
-        return f"a blank is missing after '{tight[1]}:'"
+        return f"a space is missing after '{tight[1]}:'"
     return ""
 
 

@@ -27,12 +27,12 @@ _KEYS: Final = {
 _NEEDED: Final = {Kind.IPMI: ("username", "password file"), Kind.SNMP: ("outlet", "community file")}
 _FILE: Final = " file"
 _AGENT: Final = re.compile(r"(/[^\s]*/)?fence_\w+")
-#: Waits for an answer at a terminal, and then for a daemon of another cluster manager.
+#: This agent waits for an answer at a terminal, and then for a daemon of another cluster manager.
 _MANUAL: Final = "fence_ack_manual"
 _SECRET: Final = re.compile(r"(passw|pwd|community|token|secret)(?!.*_(script|file)$)", re.I)
 _DELAY_S_MAX: Final = 300
 _TIMEOUT_S_MAX: Final = 3600
-#: A controller takes names of up to 16 letters, and passwords of up to 20.
+#: A BMC accepts user names of up to 16 bytes, and passwords of up to 20.
 _USERNAME_MAX: Final = 16
 
 
@@ -40,7 +40,7 @@ class FenceReader(TreeReader):
     """Reads the value of `fence`: a list of devices, or of lists whose devices are used together."""
 
     def levels(self, tree: Tree | None) -> Levels:
-        """The devices by level. Wrong ones are noted and left out."""
+        """The devices by level. Invalid ones are reported and skipped."""
         found = []
         for item in self._items(tree, "fence", "a list of devices"):
             parts = item.items if isinstance(item, Sequence) else (item,)

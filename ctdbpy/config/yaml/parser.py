@@ -22,7 +22,7 @@ _NULL: Final = "tag:yaml.org,2002:null"
 _TEXT: Final = "tag:yaml.org,2002:str"
 _NO_TAGS: Final = "a value that begins with '!' needs quotes around it, else YAML drops its first word"
 _NO_ANCHORS: Final = "a value that begins with '&' needs quotes around it, else YAML drops its first word"
-#: In errors, show at most this many letters of a value: a file that is not YAML may be one long word.
+#: In errors, show at most this many characters of a value: a file that is not YAML may be one long word.
 _SHOWN_MAX: Final = 60
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Parses cluster.yaml. Reports all mistakes at once, each with its line."""
+"""Parses cluster.yaml. Reports all errors at once, each with its line."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from ctdbpy.config.yaml.tree_reader import TreeReader, like
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import find_tunable
 
-#: A higher number is probably a typing mistake. Every number up to the highest one takes up space.
+#: A higher number is probably a typo. Every number up to the highest one takes up space.
 NODE_NUMBER_MAX: Final = 1023
 #: Settings that have their own key at the top level, by that key.
 AT_THE_TOP: Final = {"cluster lock": ("cluster", "cluster lock"), "quorum": ("cluster", "quorum")}
@@ -76,7 +76,7 @@ _NUMBER: Final = re.compile(r"[0-9]{1,5}")
 
 
 def read_cluster(text: str, source: str) -> ClusterFile:
-    """Parse a cluster file. Raises ConfigError that lists all wrong lines."""
+    """Parse a cluster file. Raises ConfigError that lists all invalid lines."""
     file, problems = read_what_is_right(text, source)
     if problems:
         raise ConfigError("cannot load the cluster file: " + "\n".join(problems))
@@ -84,7 +84,7 @@ def read_cluster(text: str, source: str) -> ClusterFile:
 
 
 def read_what_is_right(text: str, source: str) -> tuple[ClusterFile, list[str]]:
-    """Parse the valid parts of a cluster file, and list its wrong lines. Raises ConfigError if not YAML."""
+    """Parse the valid parts of a cluster file, and list its invalid lines. Raises ConfigError if not YAML."""
     reader = _Reader(source)
     file = reader.read(parse_yaml(text, source))
     digest = hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()
@@ -92,7 +92,7 @@ def read_what_is_right(text: str, source: str) -> tuple[ClusterFile, list[str]]:
 
 
 class _Reader(TreeReader):
-    """Reads the tree once and collects all problems. Wrong entries are missing in the result."""
+    """Reads the tree once and collects all problems. Invalid entries are missing in the result."""
 
     def __init__(self, source: str) -> None:
         super().__init__([])
@@ -160,7 +160,7 @@ class _Reader(TreeReader):
             )
 
     def _check_sites(self, nodes: tuple[ClusterNode, ...]) -> None:
-        """If one node has a site, all need one: otherwise nobody knows which are near each other."""
+        """If one node has a site, all need one: otherwise it is unknown which nodes are remote."""
         named = next((node for node in nodes if node.site), None)
         for node in nodes if named is not None else ():
             if not node.site and not node.deleted:
@@ -256,7 +256,7 @@ class _Reader(TreeReader):
                 self._say(
                     address.line,
                     f"public address '{address.address}' is the private address of {owner.title}; "
-                    "take one of them away",
+                    "remove one of them",
                 )
             for number in sorted(every if address.nodes is None else address.nodes):
                 before = taken.setdefault((address.address, number), address.line)
@@ -351,7 +351,7 @@ class _Reader(TreeReader):
                 continue
             found, spec = read_tunable(key.text, text), find_tunable(key.text)
             if spec is not None and spec.least and int(text) < spec.least:
-                # Earlier releases had lower floors, and their files have to load.
+                # Earlier releases had lower minimums, and their files have to load.
                 self._too_low.append(f"{self._source}:{key.line}: tunable '{key.text}' is ignored: {found}")
             elif isinstance(found, str):
                 self._say(key.line, f"tunable '{key.text}': {found}")

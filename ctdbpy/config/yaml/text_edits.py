@@ -11,7 +11,7 @@ import yaml
 from ctdbpy.config.yaml.writer import quoted
 from ctdbpy.errors import ConfigError
 
-#: The way to a value: names in mappings, and positions in lists.
+#: The path to a value: keys in mappings, and indexes in lists.
 Keys = Sequence[str | int]
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Takes values out of a parsed YAML file, and notes what is wrong with them, each with its line."""
+"""Extracts values from a parsed YAML file, and collects the errors with their lines."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, kind_of
 
 
 class TreeReader:
-    """What readers of YAML files have in common. A wrong value is noted in `problems` and left out."""
+    """Base class for readers of YAML files. An invalid value is added to `problems` and skipped."""
 
     def __init__(self, problems: list[tuple[int, str]]) -> None:
         self._problems = problems
@@ -49,7 +49,7 @@ class TreeReader:
 
     def _texts(self, tree: Tree | None, name: str) -> Iterator[str]:
         if isinstance(tree, Scalar):
-            # Accept a single value without a list, and several in one text (with commas or blanks).
+            # Accept a single value without a list, and several in one text (with commas or spaces).
             yield from re.findall(r"[^,;\s]+", self._text(tree, name) or "")
             return
         for item in self._items(tree, name, "a list"):
@@ -82,6 +82,6 @@ class TreeReader:
 
 
 def like(name: str, known: Iterable[str]) -> str:
-    """The question whether the user meant a name that is known, "" if none is similar."""
+    """A hint with the most similar known name, "" if none is similar."""
     near = difflib.get_close_matches(name.lower(), sorted(known), n=1)
     return f"; did you mean '{near[0]}'?" if near else ""

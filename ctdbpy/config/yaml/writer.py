@@ -20,7 +20,7 @@ _PLAIN: Final = re.compile(r"[A-Za-z0-9/][A-Za-z0-9_/.+@%-]*(?: [A-Za-z0-9_/.+@%
 _NOTHING: Final = frozenset({"null", "Null", "NULL"})
 
 HEADING: Final = (
-    "# Configuration of the whole cluster, the same on every node. `ctdbctl config check` finds mistakes,",
+    "# Configuration of the whole cluster, the same on every node. `ctdbctl config check` finds errors,",
     "# `ctdbctl config apply` copies the file to all nodes. Its format: docs/configuration.md.",
 )
 

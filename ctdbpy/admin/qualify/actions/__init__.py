@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What hands do on a node: small steps on files, and loops that several hands run at the same time.
+"""The actions that agents run on a node: small steps on files, and loops that they run concurrently.
 
-Each module lists its deeds in DEEDS, by name. A deed gets the hand's state and named JSON values, and returns
-a JSON value. It raises OSError if the system refuses it.
+Each module lists its actions in ACTIONS, by name. An action gets the agent's state and named JSON values, and
+returns a JSON value. It raises OSError on failure. The names of actions and their parameters are part of the
+protocol.
 """

@@ -51,7 +51,7 @@ def release_address(_state: State, *, address: str) -> None:
 
 
 def await_answer(_state: State, *, to: str, port: int, limit_s: float) -> float | None:
-    """Ask the holder of an address until it answers. Returns the seconds, None if it never does."""
+    """Probe an address until it replies. Returns the seconds, None if it never does."""
     began_s = time.monotonic()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
         while (now_s := time.monotonic()) < began_s + limit_s:

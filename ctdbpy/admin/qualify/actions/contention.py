@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Loops in which hands of all nodes want the same lock, and change what it protects."""
+"""Loops in which agents of all nodes compete for the same lock, and change what it protects."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ctdbpy.admin.qualify.actions import locking
 from ctdbpy.admin.qualify.actions.state import State, wait_until
 
 _COUNTER: Final = struct.Struct("<Q")
-#: A loop gives up if a lock does not come within this time.
+#: A loop fails if it cannot acquire a lock within this time.
 _LOCK_LIMIT_S: Final = 10.0
 
 
@@ -31,9 +31,9 @@ def wall_clock(_state: State) -> float:
 def take_turns(
     state: State, *, file: str, seconds: float, hold_s: float, pause_s: float = 0.0
 ) -> dict[str, list[float]]:
-    """Hold the lock again and again, for `hold_s` each time.
+    """Hold the lock repeatedly, for `hold_s` each time.
 
-    Returns for each turn its begin and end on this host's clock, and how long this hand waited for the lock.
+    Returns for each turn its begin and end on this host's clock, and how long this agent waited for the lock.
     The lock was certainly held from begin to end.
     """
     fd = state.file(file)
@@ -55,7 +55,7 @@ def take_turns(
 def count(
     state: State, *, file: str, seconds: float, mapped: bool = False, pause_s: float = 0.0
 ) -> dict[str, int | float]:
-    """Add 1 to the number in a file, behind a lock, again and again. Returns how often, and how long it took.
+    """Add 1 to the number in a file, under a lock, repeatedly. Returns how often, and how long it took.
 
     The file stays open, and with `mapped` also its mapping.
     """
@@ -80,14 +80,14 @@ def count(
 
 
 def counted(_state: State, *, file: str) -> int:
-    """The number in a file, opened anew and read behind the lock."""
+    """Reopen the file, and read its counter under the lock."""
     with open(file, "r+b", buffering=0) as stream:
         locking.wait_for_lock(stream.fileno(), "write", 0, 1, _LOCK_LIMIT_S)
         return int(_COUNTER.unpack(stream.read(_COUNTER.size))[0])
 
 
 def append(state: State, *, file: str, seconds: float, name: str, pause_s: float = 0.0) -> int:
-    """Append lines to a file, each behind a lock of another file. Returns how many."""
+    """Append lines to a file, each under a lock of another file. Returns how many."""
     lock = state.file(f"{file}.lock")
     fd = os.open(file, os.O_WRONLY | os.O_APPEND)
     done = 0
@@ -106,7 +106,7 @@ def append(state: State, *, file: str, seconds: float, name: str, pause_s: float
 
 
 def appended(_state: State, *, file: str) -> dict[str, int]:
-    """How many different whole lines each hand has in the file; under "" those that are damaged."""
+    """How many different whole lines each agent has in the file; the key "" counts damaged lines."""
     found: dict[str, set[str]] = {"": set()}
     with open(file, "rb") as stream:
         for number, line in enumerate(stream):

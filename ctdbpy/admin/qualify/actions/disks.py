@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Time limits of the disks below a file system, as the kernel shows them.
+"""Timeouts of the disks below a file system, as the kernel shows them.
 
 Source: Documentation/ABI in the kernel: sysfs-block, sysfs-bus-iscsi; configfs of o2cb.
 """
@@ -18,10 +18,10 @@ _O2CB_LOOP_S: Final = 2
 
 
 def disks_of(device: int, sys: Path = Path("/sys")) -> Iterator[dict[str, str | float]]:
-    """The disks that carry a block device, each with its time limits in seconds.
+    """The disks that carry a block device, each with its timeouts in seconds.
 
     timeout_s: for one command. recovery_s: how long an iSCSI session waits for a lost connection before it
-    reports errors; -1 for ever. Nothing for file systems without a block device.
+    reports errors; -1 forever. Nothing for file systems without a block device.
     """
     yield from _leaves(sys / "dev" / "block" / f"{os.major(device)}:{os.minor(device)}", sys)
 

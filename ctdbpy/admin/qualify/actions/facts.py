@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What a node says about itself: versions, mount, limits, kernel settings, clock, disks."""
+"""Collects facts about a node: versions, mount, limits, kernel settings, clock, disks."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ _SETTINGS: Final = (
     *("net.ipv4.ip_nonlocal_bind", "net.ipv4.conf.all.arp_ignore", "net.ipv4.conf.all.arp_announce"),
     *("net.netfilter.nf_conntrack_max", "net.netfilter.nf_conntrack_count", "fs.lease-break-time"),
 )
-#: The return value of adjtimex(2) if nothing keeps the clock right.
+#: The return value of adjtimex(2) if the clock is not synchronized.
 _TIME_ERROR: Final = 5
 _TIMEX_BYTES: Final = 512
 
 
 def facts(_state: State, *, path: str) -> dict[str, Any]:
-    """Everything that can be read at once."""
+    """All facts that need no measurement."""
     paths = Paths.from_environment(os.environ)
     return {
         "versions": versions(),
@@ -49,13 +49,13 @@ def facts(_state: State, *, path: str) -> dict[str, Any]:
 
 
 def priority(_state: State) -> dict[str, str]:
-    """Try what the daemon does when it starts. Returns what failed, with advice. Changes this hand only."""
+    """Try what the daemon does when it starts. Returns what failed, with advice. Changes this agent only."""
     tried = {"memory": realtime.lock_memory(), "precedence": realtime.take_precedence()}
     return {name: outcome.text for name, outcome in tried.items() if not outcome.done}
 
 
 def sync_times(_state: State, *, directory: str, count: int, every_s: float) -> list[float]:
-    """Write and sync a small file again and again. Returns the seconds that each sync took."""
+    """Write and sync a small file repeatedly. Returns the seconds that each sync took."""
     path = f"{directory}/.ctdbpy-qualify-{os.getpid()}"
     took = []
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -100,7 +100,7 @@ def _setting(name: str) -> int | None:
 
 
 def _signals() -> dict[str, int]:
-    """Real-time signals that wait for the processes of this user, and how many may wait."""
+    """The number of pending real-time signals of this user, and its limit."""
     for line in Path("/proc/self/status").read_text().splitlines():
         if line.startswith("SigQ:"):
             waiting, _, most = line.split()[1].partition("/")
@@ -109,7 +109,7 @@ def _signals() -> dict[str, int]:
 
 
 def _daemon(pidfile: Path) -> dict[str, int] | None:
-    """How the daemon of this node runs, None if there is none."""
+    """Locked memory and scheduling of this node's daemon, None if it does not run."""
     with suppress(OSError, ValueError):
         pid = int(pidfile.read_text())
         words = Path(f"/proc/{pid}/status").read_text().split()
@@ -123,7 +123,7 @@ def _daemon(pidfile: Path) -> dict[str, int] | None:
 
 
 def _configured(paths: Paths) -> dict[str, Any]:
-    # Imported here because that takes half of a worker's time to start, and only this hand needs it.
+    # Imported here because that takes half of a worker's time to start, and only this agent needs it.
     from ctdbpy.config.configuration import load
     from ctdbpy.config.schema.nodes import PORT_DEFAULT
 

@@ -13,7 +13,7 @@ from typing import Final
 from ctdbpy.admin.qualify.actions import locking
 from ctdbpy.admin.qualify.actions.state import State, wait_until
 
-#: How often to look for something that another node has changed.
+#: How often to poll for something that another node has changed.
 _LOOK_EVERY_S: Final = 0.01
 
 
@@ -116,10 +116,10 @@ def read(_state: State, *, file: str) -> str | None:
 def await_text(
     state: State, *, file: str, text: str | None, limit_s: float, is_open: bool = False
 ) -> float | None:
-    """Read a file until it has this text; None waits for its end. Returns the seconds, None on timeout."""
+    """Read a file until it has this text; None: until it is gone. Returns the seconds, None on timeout."""
     began_s = time.monotonic()
     while True:
-        # Before the read: one that is slow, but right, has seen no old data.
+        # Take the time first: a slow read that returns the new data is not a stale read.
         now_s = time.monotonic()
         found = read_open(state, file=file, size=len(text or "")) if is_open else read(state, file=file)
         if found == text:
@@ -149,7 +149,7 @@ def await_size(_state: State, *, file: str, size: int, limit_s: float) -> float 
 
 
 def status(_state: State, *, path: str) -> dict[str, int]:
-    """Numbers by which Samba knows a file."""
+    """The numbers that identify a file for Samba."""
     found, system = os.stat(path), os.statvfs(path)
     return {"device": found.st_dev, "inode": found.st_ino, "fsid": system.f_fsid}
 

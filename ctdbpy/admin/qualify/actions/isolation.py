@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Cuts a node off from the network, to see what the file system makes of its locks."""
+"""Cuts a node off from the network, to see what the file system does with its locks."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ table {TABLE} {{
     }}
 }}
 """
-#: The cut begins this late, so that the answer still leaves the host.
+#: Delay before packets are dropped, so that the reply still leaves the host.
 BEGIN_S: Final = 0.3
 
 
 def cut_off(state: State, *, seconds: float) -> None:
     """Drop all packets from and to other hosts for some time. Returns before that begins.
 
-    A process of its own does it. It ends the cut whatever happens to the worker and its login.
+    A detached process adds the rules. It removes them even if the worker or its ssh session dies.
     """
     try:
         # Find out now whether that is allowed. A later error could not be reported.
@@ -43,7 +43,7 @@ def cut_off(state: State, *, seconds: float) -> None:
     if os.fork() == 0:
         try:
             os.setsid()
-            # With the hand's line open here, the worker could not notice the hand's end.
+            # If the agent's socket stayed open here, the worker would not notice that the agent exits.
             os.closerange(0, 1024)
             packets = Nftables()
             wait_until(time.monotonic() + BEGIN_S)

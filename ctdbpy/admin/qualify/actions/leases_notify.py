@@ -35,7 +35,7 @@ def take_lease(state: State, *, file: str) -> bool:
 
 
 def await_break(state: State, *, file: str, limit_s: float) -> bool:
-    """Wait until the kernel asks for the lease, then give it back. False if it does not ask."""
+    """Wait for a lease break, then release the lease. False on timeout."""
     is_asked = signal.sigtimedwait([_BREAK], limit_s) is not None
     fcntl.fcntl(state.file(file), fcntl.F_SETLEASE, fcntl.F_UNLCK)
     return is_asked

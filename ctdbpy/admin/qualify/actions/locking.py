@@ -25,7 +25,7 @@ _KINDS: Final = {"write": fcntl.F_WRLCK, "read": fcntl.F_RDLCK, "none": fcntl.F_
 
 
 def set_lock(fd: int, kind: str, start: int, length: int, *, waits: bool = False, smbd: bool = False) -> None:
-    """Take, change or release ("none") a lock. With `smbd`, it belongs to the open file. Raises OSError."""
+    """Take, change or release ("none") a lock. With `ofd`, it belongs to the open file. Raises OSError."""
     if smbd:
         command = fcntl.F_OFD_SETLKW if waits else fcntl.F_OFD_SETLK
     else:
@@ -54,7 +54,7 @@ def is_held(fd: int, start: int, length: int) -> bool:
 def wait_for_lock(
     fd: int, kind: str, start: int, length: int, limit_s: float, *, smbd: bool = False
 ) -> float:
-    """Wait for a lock, and return the seconds. Raises OSError, ETIMEDOUT if it does not come in time."""
+    """Wait for a lock, and return the seconds. Raises OSError, with ETIMEDOUT on timeout."""
     began_s = time.monotonic()
     with _time_limit(limit_s):
         set_lock(fd, kind, start, length, waits=True, smbd=smbd)
@@ -66,7 +66,7 @@ def _time_limit(limit_s: float) -> Iterator[None]:
     """Interrupt a system call in the block after this time."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> None:
-        raise OSError(errno.ETIMEDOUT, "the lock did not come in time")
+        raise OSError(errno.ETIMEDOUT, "timed out waiting for the lock")
 
     before = signal.signal(signal.SIGALRM, interrupt)
     signal.setitimer(signal.ITIMER_REAL, limit_s)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How long the shared disks of this host may be silent while iSCSI and multipath repair a path.
+"""How long the shared disks of this host may stall while iSCSI and multipath repair a path.
 
 A host on OCFS2 resets itself if it cannot write its heartbeat for longer than its threshold allows. So the
 threshold has to be longer than this.
@@ -42,12 +42,12 @@ class Wait:
 
     @property
     def covered_s(self) -> float:
-        """The part of the wait that has an end, so that a threshold can cover it."""
+        """The finite part of the stall, which a threshold can cover."""
         return self.path_s + (0.0 if self.queue_s == _FOR_EVER else self.queue_s)
 
 
 def shared_disks(sys: Path = _SYS, queues: Mapping[str, float] | None = None) -> list[Wait]:
-    """All disks of this host that come by iSCSI or have several paths. A disk counts once, with its paths."""
+    """All disks of this host that use iSCSI or have several paths. A disk counts once, with its paths."""
     tops = [
         place
         for place in sorted((sys / "block").glob("*"))
@@ -57,7 +57,7 @@ def shared_disks(sys: Path = _SYS, queues: Mapping[str, float] | None = None) ->
 
 
 def waits(devices: Iterable[int], sys: Path = _SYS, queues: Mapping[str, float] | None = None) -> list[Wait]:
-    """The waits of these devices. Local disks are left out."""
+    """How long each of these devices may stall. Local disks are left out."""
     queues = multipath_queues() if queues is None else queues
     found = []
     for device in devices:
@@ -75,7 +75,7 @@ def waits(devices: Iterable[int], sys: Path = _SYS, queues: Mapping[str, float] 
         if 0 < queue_s < _FOR_EVER:
             parts.append(f"{queue_s:g} s in multipath's queue")
         path_s = command_s + max(session_s, 0.0)
-        # A session that never reports its loss is as bad as a queue without an end.
+        # A session that never reports its loss is as bad as unlimited queueing.
         found.append(Wait(place.name, path_s, _FOR_EVER if session_s < 0 else queue_s, " + ".join(parts)))
     return found
 
@@ -85,7 +85,7 @@ def paths_of(
 ) -> list[dict[str, str | float]]:
     """As `disks_of`, with queue_s: how long multipath keeps requests while no path is left.
 
-    A queue without an end is left out: no threshold covers it, and it does not delay the change of a path.
+    Unlimited queueing is left out: no threshold covers it, and it does not delay the change of a path.
     """
     queue_s = sum(each.covered_s - each.path_s for each in waits([device], sys, queues))
     return [{**disk, "queue_s": queue_s} for disk in disks_of(device, sys)]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Packets between the nodes: hands listen on one node, and hands on others send to them.
+"""Packets between the nodes: agents listen on one node, and agents on others send to them.
 
 Source: ip(7) for IP_MTU_DISCOVER.
 """
@@ -41,7 +41,7 @@ def _family(address: str) -> socket.AddressFamily:
 
 
 def listen(state: State, *, address: str, port: int) -> int:
-    """Take a port for UDP and TCP, this one if it is free. Returns its number."""
+    """Bind a port for UDP and TCP, this one if it is free. Returns its number."""
     for wanted in (port, 0, 0, 0):
         datagrams = socket.socket(_family(address), socket.SOCK_DGRAM)
         streams = socket.socket(_family(address), socket.SOCK_STREAM)
@@ -77,7 +77,7 @@ def answer(state: State, *, seconds: float) -> dict[str, int]:
 def probe(
     _state: State, *, address: str, to: str, port: int, count: int, every_s: float
 ) -> dict[str, int | list[float]]:
-    """Send probes to another node. Returns how many were sent, and the round trip of each answer."""
+    """Send probes to another node. Returns how many were sent, and the RTT of each answer."""
     trips: list[float] = []
     sent = 0
     with socket.socket(_family(to), socket.SOCK_DGRAM) as line:
@@ -103,7 +103,7 @@ def probe(
 
 
 def largest_packet(_state: State, *, address: str, to: str, port: int, mtu: int) -> int:
-    """The size of the largest IP packet, up to `mtu`, that another node gets in one piece; 0 if none."""
+    """The size of the largest IP packet, up to `mtu`, that another node receives unfragmented; 0 if none."""
     family = _family(to)
     headers = 48 if family == socket.AF_INET6 else 28
     with socket.socket(family, socket.SOCK_DGRAM) as line:
@@ -138,7 +138,7 @@ def largest_packet(_state: State, *, address: str, to: str, port: int, mtu: int)
 
 
 def receive(state: State, *, seconds: float) -> None:
-    """Take connections for some time, and read all that they send."""
+    """Accept connections for some time, and read all that they send."""
     listener = state.sockets["streams"]
     lines: list[socket.socket] = []
     over_s = time.monotonic() + seconds
@@ -159,7 +159,7 @@ def receive(state: State, *, seconds: float) -> None:
 
 
 def send(_state: State, *, address: str, to: str, port: int, seconds: float, bytes_max: int) -> float:
-    """Send to another node as fast as it reads. Returns bytes per second, without the beginning."""
+    """Send to another node as fast as it reads. Returns bytes per second, without the warm-up."""
     with socket.socket(_family(to), socket.SOCK_STREAM) as line:
         line.bind((address, 0))
         line.settimeout(seconds + 1)
@@ -168,12 +168,12 @@ def send(_state: State, *, address: str, to: str, port: int, seconds: float, byt
         began_s = from_s = time.monotonic()
         while (now_s := time.monotonic()) < began_s + seconds and sent < bytes_max:
             if not counted and now_s > began_s + seconds / 4:
-                # By now, TCP has found its speed, and the buffers are full.
+                # By now, slow start is over, and the buffers are full.
                 from_s, counted = now_s, sent
             try:
                 sent += line.send(_CHUNK)
             except (TimeoutError, ConnectionError):
-                # The cable is so slow that the buffers have stayed full until the receiver ended.
+                # The link is so slow that the buffers have stayed full until the receiver ended.
                 break
         return (sent - counted) / (time.monotonic() - from_s)
 

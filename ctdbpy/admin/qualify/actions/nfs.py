@@ -21,7 +21,7 @@ _RETRY_S: Final = 0.5
 
 
 def nfs_open(state: State, *, export: str, names: list[str]) -> None:
-    """Find the file for the other deeds, by its path below an export."""
+    """Find the file for the other actions, by its path below an export."""
     try:
         file = reduce(_CLIENT.lookup, names, _CLIENT.mount(export))
     except ServiceError as error:
@@ -30,7 +30,7 @@ def nfs_open(state: State, *, export: str, names: list[str]) -> None:
 
 
 def nfs_lock(state: State, *, limit_s: float, waits: bool = False) -> bool:
-    """Ask for the lock until the server grants or denies it. With `waits`, go on after a denial."""
+    """Ask for the lock until the server grants or denies it. With `waits`, retry after a denial."""
     assert state.nfs_lock is not None
     until_s, reason = time.monotonic() + limit_s, "no time is left"
     while time.monotonic() < until_s:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Races for names: hands of all nodes do the same to a name at the same moment, and only one may succeed."""
+"""Races for names: agents of all nodes do the same to a name at the same moment, and only one may succeed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ctdbpy.admin.qualify.actions.state import State, wait_until
 
 
 def race_to_create(_state: State, *, directory: str, begin_s: float, step_s: float, rounds: int) -> list[int]:
-    """Create one file in each round, exclusively. Returns the rounds in which this hand created it."""
+    """Create one file in each round, exclusively. Returns the rounds in which this agent created it."""
     won = []
     for number in range(rounds):
         wait_until(begin_s + number * step_s)
@@ -27,7 +27,7 @@ def race_to_create(_state: State, *, directory: str, begin_s: float, step_s: flo
 def race_to_rename(
     _state: State, *, directory: str, name: str, begin_s: float, step_s: float, rounds: int
 ) -> list[int]:
-    """Give the file of each round a name of one's own. Returns the rounds in which that succeeded."""
+    """Rename the file of each round to this agent's name. Returns the rounds in which that succeeded."""
     won = []
     for number in range(rounds):
         wait_until(begin_s + number * step_s)
@@ -40,7 +40,7 @@ def race_to_rename(
 
 
 def replace(_state: State, *, file: str, seconds: float, pause_s: float) -> int:
-    """Replace a file by rename, again and again. Returns how often."""
+    """Replace a file by rename, repeatedly. Returns how often."""
     done = 0
     over_s = time.monotonic() + seconds
     while time.monotonic() < over_s:
@@ -54,7 +54,7 @@ def replace(_state: State, *, file: str, seconds: float, pause_s: float) -> int:
 
 
 def find_always(_state: State, *, file: str, seconds: float, pause_s: float) -> dict[str, int]:
-    """Open a file that is being replaced, again and again. Counts how often it was missing or incomplete."""
+    """Open a file that is being replaced, repeatedly. Counts how often it was missing or incomplete."""
     found = {"looks": 0, "missing": 0, "incomplete": 0}
     over_s = time.monotonic() + seconds
     while time.monotonic() < over_s:

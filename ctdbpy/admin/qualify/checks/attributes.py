@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What Samba keeps beside a file's data, and the numbers by which it knows a file on all nodes."""
+"""Tests extended attributes, ACLs, and that a file has the same device and inode on all nodes."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def _carry(stage: Stage, name: str, value: str) -> None:
     except Refused as error:
         if error.errno in (errno.EOPNOTSUPP, errno.EPERM, errno.EINVAL, errno.ENOSPC, errno.E2BIG):
             raise Failed(
-                f"the file system does not take the attribute '{name}': {os.strerror(error.errno)}"
+                f"the file system does not accept the attribute '{name}': {os.strerror(error.errno)}"
             ) from None
         raise
     for other in others:
@@ -70,7 +70,7 @@ def _carry(stage: Stage, name: str, value: str) -> None:
 
 
 def numbers(stage: Stage) -> Found:
-    """Device and inode of a file, which are its name in Samba's databases."""
+    """Device and inode of a file, which are its key in Samba's databases."""
     hands = stage.hands()
     path = stage.make(hands[0], "numbers")
     found = {hand.node.pnn: hand.ask("status", path=path) for hand in hands}
@@ -88,7 +88,7 @@ def numbers(stage: Stage) -> Found:
 
 
 def device_advice(found: Mapping[int, Mapping[str, int]], facts: Mapping[int, Mapping[str, Any]]) -> Advice:
-    """Settings that give the file system one device number on all nodes. None if the kernel's will do.
+    """Settings that give the file system one device number on all nodes. Empty if none are needed.
 
     Device numbers with the major number 0 depend on the order of mounts, so they agree by chance only.
     """

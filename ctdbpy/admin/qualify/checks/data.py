@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Data that nodes change in turn behind a lock, and data that others must see without one."""
+"""Tests cache coherence: data that nodes change under a lock, and data that others must see without one."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _NO_MAPPING: Final = (errno.ENODEV, errno.EINVAL, errno.EACCES, errno.ENOTSUP)
 
 
 def counter(stage: Stage) -> Found:
-    """All nodes add to one number behind a lock. None of the additions may be lost."""
+    """All nodes add to one number under a lock. None of the additions may be lost."""
     return _count(stage, mapped=False)
 
 
@@ -56,7 +56,7 @@ def _count(stage: Stage, *, mapped: bool) -> Found:
 
 
 def append(stage: Stage) -> Found:
-    """All nodes append lines to one file, each behind a lock."""
+    """All nodes append lines to one file, each under a lock."""
     hands = stage.hands()
     file = stage.make(hands[0], "log")
     stage.make(hands[0], "log.lock", size=1)
@@ -152,12 +152,12 @@ def _judge(stage: Stage, waits: list[float | None], after: str) -> Found:
 TESTS: Final = (
     Test(
         "data.counter",
-        "reading and writing behind locks",
+        "reading and writing under locks",
         "changes of one node overwrite those of another",
         counter,
         loops=1,
     ),
-    Test("data.append", "appending behind locks", "logs and mailboxes lose lines", append, loops=1),
+    Test("data.append", "appending under locks", "logs and mailboxes lose lines", append, loops=1),
     Test(
         "data.closed",
         "what others have closed is seen",
@@ -180,7 +180,7 @@ TESTS: Final = (
     ),
     Test(
         "data.mapped",
-        "mapped memory behind locks",
+        "mapped memory under locks",
         "programs on the nodes that map shared files lose changes",
         mapping,
         is_needed=False,

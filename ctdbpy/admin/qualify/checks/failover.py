@@ -43,7 +43,7 @@ def silent(stage: Stage) -> Found:
     crew, other = stage.crew, next(iter(hands.values()))
     locked, written, unused = (stage.make(other, name, size=16) for name in ("locked", "written", "unused"))
     cut.ask("lock", file=locked)
-    # The hand that cuts must have no file open, because its child closes them.
+    # The agent that isolates the node must have no file open, because its child closes them.
     cutter = crew.hand(cut.node)
     try:
         is_nfs_shared = _lock_by_nfs(stage, cutter, other) if stage.nfs_export else None
@@ -54,7 +54,7 @@ def silent(stage: Stage) -> Found:
             cutter.ask("nfs_unlock")
         raise
     cut_s = time.monotonic() + BEGIN_S
-    # Its login does not survive this, and the worker cleans up by itself.
+    # Its ssh session does not survive this, and the worker cleans up by itself.
     crew.leave(cut.node, "it was cut off for a test")
     crew.idle(BEGIN_S + _MARGIN_S)
     asked = {
@@ -86,7 +86,7 @@ def _lock_by_nfs(stage: Stage, holder: Hand, other: Hand) -> bool:
 
 
 def _measure(stage: Stage, asked: Mapping[str, Asked], cut_s: float) -> dict[str, float | None]:
-    """The seconds from the cut to each answer; None if none came while the cut lasted. Raises Refused."""
+    """The seconds from the cut to each answer; None if none came during the cut. Raises ActionFailed."""
     waits: dict[str, float | None] = dict.fromkeys(asked)
     waiting = dict(asked)
     with suppress(Hung):

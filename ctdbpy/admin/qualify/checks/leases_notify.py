@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Leases and change notification between nodes. Samba may switch them on only if they reach all nodes."""
+"""Leases and change notification between nodes. Samba may enable them only if they reach all nodes."""
 
 from __future__ import annotations
 
@@ -28,16 +28,16 @@ def leases(stage: Stage) -> Found:
 
 
 def notification(stage: Stage) -> Found:
-    """A node hears of files that another one creates."""
+    """A node is notified of files that another one creates."""
     first, second, *_ = stage.hands()
     first.ask("watch", path=stage.directory)
     heard = first.begin("await_change", limit_s=stage.pace.patience_s)
     stage.make(second, "new")
     if not stage.crew.wait([heard], stage.pace.patience_s + 10)[0]:
         raise Failed(
-            "a node does not hear of files that others create", advice={"kernel change notify": "no"}
+            "a node is not notified of files that others create", advice={"kernel change notify": "no"}
         )
-    return Found("heard by other nodes")
+    return Found("other nodes are notified")
 
 
 TESTS: Final = (

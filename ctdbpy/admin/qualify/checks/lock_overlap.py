@@ -11,7 +11,7 @@ from ctdbpy.admin.qualify.pool import Clock
 
 @dataclass(frozen=True, slots=True)
 class Meeting:
-    """How many of all turns began while another holder had the lock, and the two hands of the first case."""
+    """How many of all turns began while another holder had the lock, and the two agents of the first case."""
 
     count: int
     turns: int
@@ -19,7 +19,7 @@ class Meeting:
 
 
 def meet(turns: Sequence[Mapping[str, Sequence[float]]], clocks: Sequence[Clock]) -> Meeting | None:
-    """Compare the turns of all hands. Each has its node's clock at the same place.
+    """Compare the turns of all agents. A turn is one hold of the lock. `clocks` is in the same order.
 
     Turns count as overlapping only if they do so beyond the uncertainty of the clocks.
     """

@@ -12,11 +12,11 @@ from ctdbpy.admin.qualify.pool import Hung, Refused
 
 #: A lock is held at least this long in a turn, so that two holders at once are noticed.
 _HOLD_S: Final = 0.001
-#: A waiter that gets a free lock later than this was not woken: the file system asks again from time to time.
+#: A waiter that gets a free lock later than this was not woken: the file system polls.
 _WAKE_S: Final = 1.0
-#: How long a request to wait takes to reach the file system.
+#: How long a blocking lock request takes to reach the file system.
 _SETTLE_S: Final = 0.1
-#: Samba has locks up to the end of what 63 bits can name.
+#: Samba locks offsets of up to 63 bits.
 _FAR: Final = 2**62
 #: A process may have 1024 files open.
 _FILES_OPEN_MAX: Final = 500
@@ -25,7 +25,7 @@ _PROCESS_LOCKS: Final = {"smbd force process locks": "yes"}
 
 
 def exclusive(stage: Stage) -> Found:
-    """One node holds a lock and no other gets it; then all want it again and again."""
+    """One node holds a lock and no other gets it; then all compete for it."""
     hands = stage.hands(stage.pace.hands)
     holder = hands[0]
     file = stage.make(holder, "exclusive", size=16)
@@ -65,7 +65,7 @@ def exclusive(stage: Stage) -> Found:
 
 
 def shared(stage: Stage) -> Found:
-    """Shared locks go together, and exclude an exclusive one."""
+    """Shared locks are compatible, and exclude an exclusive one."""
     first, second, *_ = stage.hands()
     file = stage.make(first, "shared", size=16)
     first.ask("lock", file=file, kind="read")
@@ -85,7 +85,7 @@ def shared(stage: Stage) -> Found:
 
 
 def ranges(stage: Stage) -> Found:
-    """Ranges that touch do not conflict, ranges that share a byte do, also far behind the end of the file."""
+    """Adjacent ranges do not conflict and overlapping ones do, even far beyond the end of the file."""
     first, second, *_ = stage.hands()
     file = stage.make(first, "ranges", size=16)
     for base in (0, _FAR):
@@ -203,7 +203,7 @@ TESTS: Final = (
     Test("locks.shared", "shared locks", "a reader sees half of a change", shared),
     Test(
         "locks.ranges",
-        "ranges that touch",
+        "adjacent ranges",
         "programs wait for each other without need, or not at all",
         ranges,
     ),

@@ -11,7 +11,7 @@ from ctdbpy.admin.qualify.context import Failed, Found, Stage, Test
 
 #: From one round of a race to the next.
 _STEP_S: Final = 0.01
-#: A race begins this long after the hands were told, so that all of them are ready.
+#: A race begins this long after the requests are sent, so that all of them are ready.
 _READY_S: Final = 0.1
 
 
@@ -61,7 +61,7 @@ def rename(stage: Stage) -> Found:
 
 
 def _race(stage: Stage, do: str) -> Counter[int]:
-    """By round, how many hands were successful."""
+    """By round, how many agents were successful."""
     hands = stage.hands()
     clocks = stage.clocks(hands)
     begin_s = time.monotonic() + _READY_S

@@ -14,22 +14,22 @@ from ctdbpy.admin.qualify.pool import Hand
 _PROBES: Final = 200
 _EVERY_S: Final = 0.004
 _LOSS: Final = 0.01
-#: Nodes stop serving if they have not heard each other for 0.4 s.
+#: Nodes stop serving if heartbeats are missing for 0.4 s.
 _LATE_MS: Final = 200.0
 _SPEED_S: Final = 0.4
-#: Beside working clients, send no more than this.
+#: In a cluster with clients, send no more than this.
 _GENTLE_BYTES: Final = 10_000_000
 _LEAST_MB_S: Final = 50.0
 _RIVALS_S: Final = 0.5
 _MOVE_LIMIT_S: Final = 8.0
 _MOVE_LATE_S: Final = 1.0
 
-#: By pnn, a hand that listens, and its port.
+#: By pnn, an agent that listens, and its port.
 Listeners = dict[int, tuple[Hand, int]]
 
 
 def links(stage: Stage) -> Found:
-    """Datagrams arrive in both directions, soon."""
+    """Datagrams arrive in both directions, with low loss and RTT."""
     listeners = _listen(stage)
     seconds = _PROBES * _EVERY_S + 1.0
     answers = {hand: hand.begin("answer", seconds=seconds) for hand, _port in listeners.values()}
@@ -77,7 +77,7 @@ def _blame_firewall(stage: Stage, listeners: Listeners) -> None:
 def judge_links(
     probes: Mapping[tuple[int, int], Mapping[str, Any]], heard: Mapping[tuple[int, int], int]
 ) -> Found:
-    """probes: by pair, what the sender has seen. heard: by pair, how many probes have arrived."""
+    """probes: by pair, the sender's result. received: by pair, how many probes have arrived."""
     blocked = [pair for pair, each in probes.items() if each["sent"] and not heard[pair]]
     trips = {pair: [trip_s * 1000 for trip_s in each["trips"]] for pair, each in probes.items()}
     found = Found(
@@ -87,7 +87,7 @@ def judge_links(
             "median round trip, ms": {
                 f"{a}-{b}": round(median(each), 3) for (a, b), each in trips.items() if each
             },
-            # The mean difference between one round trip and the next.
+            # The mean difference between one RTT and the next.
             "jitter, ms": {
                 f"{a}-{b}": round(fmean(abs(after - before) for before, after in pairwise(each)), 3)
                 for (a, b), each in trips.items()
@@ -109,16 +109,14 @@ def judge_links(
     if problems:
         raise Failed(
             "; ".join(problems),
-            repair="look at firewalls, cables, cards and switch ports of these nodes",
+            repair="check firewalls, cables, NICs and switch ports of these nodes",
             found=found,
         )
     slowest = max(found.pairs["median round trip, ms"].values())
     jitter = max(found.pairs["jitter, ms"].values(), default=0.0)
     most = max(found.pairs["lost, %"].values())
     losses = f"up to {most:g} % lost" if most > 0 else "none lost"
-    return Found(
-        f"round trips of {slowest:.2f} ms, jitter {jitter:.2f} ms, {losses}", {}, found.samples, found.pairs
-    )
+    return Found(f"RTT {slowest:.2f} ms, jitter {jitter:.2f} ms, {losses}", {}, found.samples, found.pairs)
 
 
 def sizes(stage: Stage) -> Found:
@@ -129,7 +127,7 @@ def sizes(stage: Stage) -> Found:
     for listener, _port in listeners.values():
         listener.begin("answer", seconds=60)
     largest = {}
-    # A ring reaches each node's card in both directions.
+    # A ring reaches each node's NIC in both directions.
     for pnn, to in _ring(list(listeners)):
         listener, port = listeners[to]
         given = {"address": hands[pnn].node.address, "to": listener.node.address, "port": port}
@@ -159,7 +157,7 @@ def speed(stage: Stage) -> Found:
     seconds = _SPEED_S if stage.pace.seconds < 10 else 3.0
     bytes_max = _GENTLE_BYTES if stage.pace.pause_s else 1 << 40
     rates: dict[str, float] = {}
-    # In each round every node sends to one other, and hears one.
+    # In each round every node sends to one other, and receives from one.
     for distance in range(1, len(pnns)):
         taking = [hand.begin("receive", seconds=seconds + 0.5) for hand, _port in listeners.values()]
         asked = {}
@@ -183,7 +181,7 @@ def speed(stage: Stage) -> Found:
         a, b = slowest.split("-")
         raise Failed(
             f"node {a} sends only {rates[slowest]:g} MB/s to node {b}",
-            repair="look at the speed and the duplex setting of cards and switch ports",
+            repair="check the speed and the duplex setting of NICs and switch ports",
             found=found,
         )
     return found
@@ -206,7 +204,7 @@ def addresses(stage: Stage) -> Found:
 
 
 def moves(stage: Stage) -> Found:
-    """An address moves from node to node, and the others reach it at its new place."""
+    """An address moves from node to node, and the others reach it on its new node."""
     if not stage.spare:
         raise NotTested("it needs an unused public address: --spare-address ADDRESS/PREFIX", counts=False)
     address = stage.spare.partition("/")[0]
@@ -227,20 +225,20 @@ def moves(stage: Stage) -> Found:
         if None in found:
             raise Failed(
                 f"others do not reach an address {_MOVE_LIMIT_S:g} s after it has moved to {holder.node}",
-                repair="look at the switch: port security, ARP inspection, and how it learns addresses",
+                repair="check the switch: port security, ARP inspection, and how it learns addresses",
             )
         waits[holder.node.pnn] = max(found)
     slowest_s = max(waits.values())
     if slowest_s > _MOVE_LATE_S:
         raise Failed(
             f"a moved address is reached only after {slowest_s:.1f} s: the switch or the nodes learn late",
-            repair="look at the switch: port security, ARP inspection, and how it learns addresses",
+            repair="check the switch: port security, ARP inspection, and how it learns addresses",
         )
     return Found(f"reached after {slowest_s * 1000:.0f} ms", {"reached after ms": round(slowest_s * 1000, 1)})
 
 
 def _listen(stage: Stage) -> Listeners:
-    """A hand on each node that listens on its address, and the port: the cluster's if it is free."""
+    """An agent on each node that listens on its address, and the port: the cluster's if it is free."""
     hands = stage.hands()
     asked = [hand.begin("listen", address=hand.node.address, port=stage.port) for hand in hands]
     return {hand.node.pnn: (hand, port) for hand, port in zip(hands, stage.crew.wait(asked, 20), strict=True)}
@@ -253,8 +251,8 @@ def _ring(pnns: list[int]) -> list[tuple[int, int]]:
 TESTS: Final = (
     Test(
         "network.links",
-        "round trips, losses, one-way blocks",
-        "healthy nodes are taken for dead, and the cluster stops for a moment",
+        "RTT, packet loss, one-way blocks",
+        "healthy nodes are declared dead, and the cluster stops for a moment",
         links,
         rest_s=2.5,
     ),

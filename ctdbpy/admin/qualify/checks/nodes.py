@@ -50,7 +50,7 @@ def disk(stage: Stage) -> Found:
 
 
 def timeouts(stage: Stage) -> Found:
-    """The time limits of disks, against those of the file system's heartbeat and of the disk heartbeat."""
+    """The timeouts of disks, against those of the file system's heartbeat and of the disk heartbeat."""
     disks = [
         disk for facts in stage.facts.values() for disk in (*facts["disks"], *facts.get("fence_disks", ()))
     ]
@@ -67,7 +67,7 @@ def timeouts(stage: Stage) -> Found:
         )
     longest_s = max(map(_wait_of, disks))
     if not longest_s:
-        raise NotTested("the kernel shows no time limits of these disks", counts=False)
+        raise NotTested("the kernel shows no timeouts for these disks", counts=False)
     return Found(f"a lost path is reported after {longest_s:g} s at most")
 
 
@@ -79,7 +79,7 @@ def _wait_of(disk: Mapping[str, Any]) -> float:
 
 
 def _late_disks(pnn: int, facts: Facts) -> Iterator[tuple[str, str]]:
-    """For each disk that may be silent for too long: what happens then, and the setting with the limit."""
+    """For each disk that may stall for too long: what happens then, and the setting with the limit."""
     heartbeats = [(facts["disks"], facts["heartbeat_limit_s"], "resets itself", "O2CB_HEARTBEAT_THRESHOLD")]
     if facts.get("fence_disks"):
         own_s = o2cb.limit_s(facts["fence_threshold"])
@@ -94,7 +94,7 @@ def _late_disks(pnn: int, facts: Facts) -> Iterator[tuple[str, str]]:
 
 
 def limits(stage: Stage) -> Found:
-    """Memory lock and precedence of the daemon, and the queue for real-time signals."""
+    """Memory lock and priority of the daemon, and the queue for real-time signals."""
     hands = stage.hands()
     refused = dict(zip((hand.node.pnn for hand in hands), stage.together(hands, "priority"), strict=True))
     problems = [
@@ -102,7 +102,7 @@ def limits(stage: Stage) -> Found:
     ]
     if problems:
         raise Failed("; ".join(dict.fromkeys(problems)))
-    return Found("the daemon can lock its memory and take precedence")
+    return Found("the daemon can lock its memory and raise its priority")
 
 
 def _limit_problems(facts: Facts, refused: Mapping[str, str]) -> Iterator[str]:
@@ -113,26 +113,26 @@ def _limit_problems(facts: Facts, refused: Mapping[str, str]) -> Iterator[str]:
         if not daemon["locked_kb"]:
             yield "the daemon runs without locked memory: it stalls when the node swaps"
         if daemon["nice"] != _NICE and not daemon["policy"]:
-            yield "the daemon runs without precedence: a busy node may be taken for dead"
+            yield "the daemon runs with normal priority: a busy node may be declared dead"
     signals = facts["signals"]
     if signals and signals["most"] - signals["waiting"] < _SIGNALS_LEAST:
         yield f"only {signals['most']} signals may wait (RLIMIT_SIGPENDING): smbd may miss broken oplocks"
 
 
 def clocks(stage: Stage) -> Found:
-    """The clocks of the nodes agree, and something keeps them right."""
+    """The clocks of the nodes agree, and are synchronized."""
     found = {hand.node.pnn: clock_of(hand, "wall_clock") for hand in stage.hands()}
     apart_s = _apart(found)
     alone = [f"node {pnn}" for pnn, facts in stage.facts.items() if not facts["clock_is_kept"]]
     if apart_s > _SKEW_S:
         raise Failed(f"the clocks of the nodes differ by {apart_s:.1f} s", repair="run NTP on all nodes")
     if alone:
-        raise Failed(f"nothing keeps the clock of {', '.join(alone)} right", repair="run NTP on all nodes")
+        raise Failed(f"the clock of {', '.join(alone)} is not synchronized", repair="run NTP on all nodes")
     return Found(f"{apart_s * 1000:.0f} ms apart at most")
 
 
 def _apart(clocks: Mapping[int, Clock]) -> float:
-    """How far the clocks are certainly apart."""
+    """A lower bound for the skew between the clocks."""
     earliest = min(clocks.values(), key=lambda clock: clock.ahead_s)
     latest = max(clocks.values(), key=lambda clock: clock.ahead_s)
     return max(0.0, latest.ahead_s - latest.error_s - earliest.ahead_s - earliest.error_s)
@@ -193,15 +193,15 @@ TESTS: Final = (
     ),
     Test(
         "nodes.timeouts",
-        "time limits of disks",
+        "disk timeouts",
         "a lost path to a disk resets all nodes at once",
         timeouts,
         nodes=1,
     ),
     Test(
         "nodes.limits",
-        "memory lock, precedence, signals",
-        "a busy node is taken for dead",
+        "memory lock, priority, signals",
+        "a busy node is declared dead",
         limits,
         is_needed=False,
         nodes=1,

@@ -31,7 +31,7 @@ def same(stage: Stage) -> Found:
 
 
 def cluster_lock(stage: Stage) -> Found:
-    """The cluster lock is one file for all nodes, and excludes."""
+    """The cluster lock is the same file on all nodes, and locks on it are exclusive."""
     locks = {pnn: facts.get("lock", "") for pnn, facts in stage.facts.items()}
     if not any(locks.values()):
         raise NotTested("no cluster lock is configured", counts=False)
@@ -74,7 +74,7 @@ TESTS: Final = (
     Test(
         "places.lock",
         "the cluster lock is one file",
-        "two halves of a cluster both serve",
+        "split brain: both halves of a cluster serve",
         cluster_lock,
     ),
 )
