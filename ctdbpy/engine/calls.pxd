@@ -31,8 +31,8 @@ cdef class Calls(Waiting):
     cdef vector[Pending] pending
     cdef vector[uint32_t] pending_free
     cdef cbool fetch_collapse
-    cdef vector[uint8_t] doubts      # by hash of the key: how often the expected node did not have it
-    cdef vector[uint8_t] far         # by pnn: that node is at another site; empty in a cluster at one place
+    cdef vector[uint8_t] doubts  # by key hash: how often the last known dmaster was wrong
+    cdef vector[uint8_t] far      # by pnn: the node is at another site; empty with a single site
 
     cdef cbool collapse(self, Db *db, const char *key, uint32_t keylen, uint32_t client_id, const char *p,
                         size_t n) noexcept nogil

@@ -3,10 +3,9 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """Calls that other nodes answer, mostly on behalf of clients.
 
-Each call stays in a table, found by its request id, until the answer comes. Meanwhile, further calls of
-clients for the same record queue behind it (tunable FetchCollapse). A packet gets lost only when a link
-breaks, and a recovery follows then. Its new generation voids all packets that are on their way, and the
-waiting calls start again.
+Each call stays in a table, indexed by request id, until its reply arrives. Further client calls for the same
+record queue behind it (tunable FetchCollapse). Packets are lost only when a link breaks, which triggers a
+recovery. The new generation invalidates all packets in flight, and the pending calls are resent.
 
 Source: docs/reference 5.3 and 7.3.
 """
@@ -33,8 +32,8 @@ cdef enum:
     SLOT_MASK = SLOTS_MAX - 1
     TURN_MASK = (1 << (32 - SLOT_BITS)) - 1
     DOUBTS = 4096
-    # From this value on, the lmaster is asked first. Records that nodes want at random rarely get there,
-    # because they usually still are where they went last.
+    # With this many misses, the lmaster is asked first. Randomly accessed records rarely reach it, because
+    # they are usually still on their last known dmaster.
     DOUBTED = 6
     DOUBT_MAX = 7
 
@@ -44,7 +43,7 @@ cdef class Calls(Waiting):
 
     cdef cbool collapse(self, Db *db, const char *key, uint32_t keylen, uint32_t client_id, const char *p,
                         size_t n) noexcept nogil:
-        """Queue a client's call if one for the same record is on its way already; True if it was queued."""
+        """Queue a client's call if one for the same record is in flight; True if it was queued."""
         if not self.fetch_collapse or db.in_flight.empty():
             return False
         self.keybuf.assign(key, keylen)
@@ -94,8 +93,7 @@ cdef class Calls(Waiting):
             db.in_flight[self.keybuf]
         q = self.packet_to_node(self.whom_to_ask(db, pending, dmaster), OP_REQ_CALL, n, (pending.turn << SLOT_BITS) | slot, self.pnn)
         if q == NULL:
-            # No link: the call stays in the table. A recovery follows a broken link,
-            # and sends the call again.
+            # No link. The call stays in the table, and the coming recovery resends it.
             return
         memcpy(q + AT_BODY, p + AT_BODY, n - AT_BODY)
         store32(q + AT_CALL_HOPCOUNT, 0)
@@ -105,7 +103,7 @@ cdef class Calls(Waiting):
             store32(q + AT_CALL_FLAGS, flags & ~<uint32_t>CALL_WANT_READONLY)
 
     cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen) noexcept nogil:
-        """Ask for a record without a client's call."""
+        """Migrate a record to this node on the engine's own behalf."""
         cdef string call
         call.resize(CALL_DATA)
         call.append(key, <size_t>keylen)
@@ -119,15 +117,14 @@ cdef class Calls(Waiting):
     # -- which node to ask -----------------------------------------------------------
 
     cdef uint32_t whom_to_ask(self, Db *db, Pending *pending, uint32_t dmaster) noexcept nogil:
-        """The node to ask for a record: its last known owner, or its lmaster if it often moved on lately.
+        """The node to ask for a record: its last known dmaster, or its lmaster after repeated misses.
 
-        A wrong choice costs one more packet in either case. The answer tells which node
-        had the record (`learn`).
+        A wrong choice costs one extra packet. The reply names the previous dmaster (`update_misses`).
         """
         cdef uint32_t lmaster = self.lmaster(pending.key.data(), <uint32_t>pending.key.size())
         pending.supposed = self.pnn
         if dmaster < self.far.size() and self.far[dmaster] and lmaster != self.pnn:
-            # The record may be back from the other site. Asking there would cost a round trip.
+            # The record may have returned from the other site. Asking there would cost a WAN RTT.
             return lmaster
         if lmaster == self.pnn or lmaster == dmaster or pending.readonly:
             return dmaster
@@ -142,7 +139,7 @@ cdef class Calls(Waiting):
     cdef void learn(self, Pending *pending, uint32_t former) noexcept nogil:
         """Note whether the record came from the expected node.
 
-        former: the node that had it, or no valid pnn.
+        former: the previous dmaster; an invalid pnn if unknown.
         """
         cdef uint8_t *doubt
         if pending.supposed == self.pnn or former == self.pnn or former >= self.node_flags.size():
@@ -184,7 +181,7 @@ cdef class Calls(Waiting):
     # -- the table -----------------------------------------------------------------
 
     cdef Pending *pending_of(self, uint32_t reqid) noexcept nogil:
-        """The call with this request id; NULL if it has ended."""
+        """The call with this request id; NULL if it is no longer pending."""
         cdef uint32_t slot = reqid & SLOT_MASK
         if slot >= self.pending.size():
             return NULL
@@ -227,8 +224,7 @@ cdef class Calls(Waiting):
     cdef void finish_pending(self, uint32_t reqid) noexcept nogil:
         """End a call, and handle the calls that waited for the same record.
 
-        These calls read records. So the caller must hold no chain lock and must not
-        need self.record any more.
+        Those calls read records, so the caller must hold no chain lock and be done with self.record.
         """
         cdef Pending *pending = self.pending_of(reqid)
         cdef deque[Queued] packets
@@ -281,7 +277,7 @@ cdef class Calls(Waiting):
         return DONE
 
     cdef void reply_error(self, char *p, size_t n) noexcept nogil:
-        """Handle an error: the other node has not attached the database yet. Ask again after LATE_US."""
+        """Retry a call after RETRY_DELAY_US: the other node has not attached the database yet."""
         cdef uint32_t reqid = load32(p + AT_REQID)
         cdef Pending *pending = self.pending_of(reqid)
         if pending == NULL:
@@ -351,7 +347,7 @@ cdef class Calls(Waiting):
         queue.swap(others)
 
     cdef void restart_calls(self) noexcept nogil:
-        """Park all waiting calls until they start again: a new generation voids the packets on their way."""
+        """Park all pending calls for resending: a new generation invalidates the packets in flight."""
         cdef size_t i
         cdef Db *db
         cdef Pending *pending

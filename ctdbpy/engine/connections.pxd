@@ -30,7 +30,7 @@ cdef class Connections:
     cdef vector[int] free_slots
     cdef unordered_map[uint32_t, int] clients      # client_id -> slot
     cdef vector[int] links_out                     # pnn -> slot or -1
-    cdef vector[int] dirty                         # slots with bytes to offer
+    cdef vector[int] dirty                         # slots with bytes to write
     cdef vector[int] ended                         # slots to free at the end of the turn
     cdef deque[Upcall] upcalls
     cdef deque[string] to_self                     # packets that this node sends to itself

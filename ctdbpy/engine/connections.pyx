@@ -3,9 +3,10 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """Connections of the record engine: clients and node links, framing of packets, and upcalls to Python.
 
-`received` takes in bytes and passes whole packets to `client_packet` and `node_packet`, which subclasses
-define. `packet_to` writes a header into the send buffer and returns the packet's start, where the caller adds
-the body. There are no sockets here: `daemon.loop.poller` moves the bytes, and the simulator does it itself.
+`handle_received` splits bytes into packets for `handle_client_packet` and `handle_node_packet`, which
+subclasses define. `begin_packet` writes a header into the send buffer, and the caller adds the body. An
+upcall is an event that is queued for Python; a turn is one iteration of the event loop. Socket I/O is left to
+`daemon.loop.poller` or the simulator.
 
 Source: docs/reference 5.1 and 5.2.
 """
@@ -45,8 +46,7 @@ cdef class Connections:
         # would use up the memory. (Upstream counts packets instead: MaxQueueDropMsg.)
         self.client_backlog_max = 256 << 20
         self.link_backlog_max = 512 << 20
-        # No valid packet is nearly as long. A wrong length ends the connection before
-        # memory is reserved for it.
+        # Far above any valid packet. A longer one closes the connection before memory is allocated for it.
         self.packet_max = 256 << 20
 
     def __dealloc__(self):
@@ -81,10 +81,7 @@ cdef class Connections:
         return conn
 
     cdef void end(self, Conn *conn, const char *why) noexcept nogil:
-        """Stop using a connection.
-
-        `release` frees it at the end of the turn and reports `why` in an upcall.
-        """
+        """Mark a connection as closed. `free_closed` frees it at the end of the turn, and reports it."""
         if conn.closing or conn.kind == CONN_FREE:
             return
         conn.closing = True
@@ -92,7 +89,7 @@ cdef class Connections:
         self.ended.push_back(conn.slot)
 
     cdef void release(self) noexcept nogil:
-        """Free the connections that ended in this turn. The poller has closed their descriptors before."""
+        """Free the connections closed in this turn. The poller has already closed their descriptors."""
         cdef size_t i
         cdef Conn *conn
         for i in range(self.ended.size()):
@@ -117,7 +114,7 @@ cdef class Connections:
         """Drop everything known about a connection that is about to be freed. Extended by subclasses."""
 
     cdef void received(self, Conn *conn, size_t n) noexcept nogil:
-        """Handle all whole packets in conn.inbound, after n bytes were written behind its end."""
+        """Handle all complete packets in conn.inbound, after n bytes were appended to it."""
         cdef uint32_t length, operation
         cdef char *p
         conn.inbound.end += n
@@ -144,11 +141,11 @@ cdef class Connections:
                 self.client_packet(conn, p, length)
             else:
                 if length & 7:
-                    self.end(conn, b"packet of a length that is no multiple of 8")
+                    self.end(conn, b"packet length is not a multiple of 8")
                     return
                 # A call that is forwarded from node to node keeps the srcnode of the node that sent it first.
                 if load32(p + AT_SRCNODE) != conn.pnn and operation != OP_REQ_CALL:
-                    self.end(conn, b"it speaks as another node: do all nodes files number the nodes alike?")
+                    self.end(conn, b"it claims to be another node: do all nodes files number the nodes alike?")
                     return
                 self.counters.node_packets_recv += 1
                 if operation < OPERATIONS:
@@ -161,7 +158,7 @@ cdef class Connections:
         """Append a packet of n bytes (before padding) to the send buffer. Returns its start, or NULL.
 
         The header is complete and the padding is zero; the caller writes all bytes from 32 to n. NULL means
-        that the connection has ended, perhaps just now because its backlog is too long.
+        that the connection is closed, perhaps by this call because its backlog is too long.
         """
         cdef size_t padded = (n + 7) & ~<size_t>7
         cdef char *p
@@ -202,8 +199,7 @@ cdef class Connections:
                               uint32_t srcnode) noexcept nogil:
         """Like `packet_to`, but to a node. Packets to this node itself are queued in `to_self` for `turn`.
 
-        Returns NULL if there is no link. The packet is lost then; after the next
-        recovery, calls are sent again.
+        Returns NULL if there is no link. The packet is then lost; calls are resent after the next recovery.
         """
         cdef size_t padded = (n + 7) & ~<size_t>7
         cdef char *p

@@ -45,7 +45,7 @@ cdef tuple latency_tuple(Latency *latency):
 
 
 cdef class RecordsPort(Sites):
-    """The engine as the core sees it."""
+    """The engine's interface for the core."""
 
     def __cinit__(self):
         self.tdbs = {}
@@ -73,7 +73,7 @@ cdef class RecordsPort(Sites):
     # -- the cluster ---------------------------------------------------------------
 
     def set_map(self, uint32_t generation, tuple lmasters):
-        """Set the vnnmap. If the generation is new, all waiting calls start again."""
+        """Set the vnnmap. If the generation is new, all pending calls are resent."""
         cdef cbool changed = generation != self.generation
         self.generation = generation
         self.lmasters.clear()
@@ -124,8 +124,8 @@ cdef class RecordsPort(Sites):
     def set_recovery(self, cbool active):
         """Set the recovery mode. While it is active, no call is executed.
 
-        After a lost lease, calls wait until a recovery ends. If there is still no lease then, they go on
-        waiting, and the upcall LEASE_LOST is sent again.
+        After a lost lease, calls wait until a recovery ends. If there is still no lease then, they keep
+        waiting, and the upcall LEASE_LOST is repeated.
         """
         cdef cbool ended = (self.recovering or self.withheld) and not active
         self.recovering = active
@@ -215,16 +215,16 @@ cdef class RecordsPort(Sites):
         self.unpark(db)
 
     def set_frozen(self, uint32_t db_id, cbool frozen):
-        """Freeze or thaw a database. While it is frozen, calls for it wait; the thaw repeats them."""
+        """Freeze or thaw a database. Calls for a frozen database wait until it is thawed."""
         cdef Db *db = self.need(db_id)
         db.frozen = frozen
         if frozen and not self.recovering:
-            # A restore may follow, with records that name any node.
+            # A restore may follow, and its records may have any node as dmaster.
             self.unlisted.insert(db_id)
         self.unpark(db)
 
     def revoked(self, uint32_t db_id, bytes key not None, cbool good):
-        """Continue the calls that waited for a record's copies to be revoked. good: all of them were."""
+        """Resume the calls that waited for a revocation. `good`: all copies were revoked."""
         if len(key) > 0:
             self.submit_revoked(db_id, <char *>key, <uint32_t>len(key), good)
 
@@ -266,17 +266,17 @@ cdef class RecordsPort(Sites):
             self.schedule_deleting(self.need(db_id), header, key, len(key))
 
     def lmaster_of(self, bytes key not None):
-        """The lmaster of a key by the present map; -1 if the map is empty."""
+        """The lmaster of a key in the current vnnmap; -1 if the map is empty."""
         if self.lmasters.empty():
             return -1
         return self.lmaster(key, <uint32_t>len(key))
 
     def count_deletions(self, uint32_t db_id):
-        """The number of entries in the queue."""
+        """The length of the delete queue."""
         return self.need(db_id).deletions.size()
 
     def take_deletions(self, uint32_t db_id, size_t limit):
-        """Remove and return up to `limit` entries of the queue: (key, header)."""
+        """Remove and return up to `limit` entries of the delete queue: (key, header)."""
         cdef Db *db = self.need(db_id)
         cdef list taken = []
         while not db.deletions.empty() and <size_t>len(taken) < limit:
@@ -305,7 +305,7 @@ cdef class RecordsPort(Sites):
         return deleted
 
     def try_delete(self, uint32_t db_id, bytes key not None, uint64_t rsn):
-        """Delete this node's old copy, for the record's lmaster. True if there is none any more."""
+        """Delete this node's stale copy at the lmaster's request. True if no copy remains."""
         cdef Db *db = self.need(db_id)
         cdef Header now
         cdef char *p = key
@@ -365,11 +365,11 @@ cdef class RecordsPort(Sites):
 
     @property
     def calls(self):
-        """Calls of clients for records, since the counters were last reset."""
+        """Number of client calls since the counters were last reset."""
         return self.counters.total_calls
 
     def counters_by_name(self):
-        """Counters by their name in upstream's statistics, groups with a dot."""
+        """Counters by their names in upstream's statistics, such as `locks.num_calls`."""
         c = {
             "client_packets_sent": self.counters.client_packets_sent,
             "client_packets_recv": self.counters.client_packets_recv,
@@ -406,14 +406,14 @@ cdef class RecordsPort(Sites):
         }
 
     def buckets(self):
-        """Sixteen counters each."""
+        """Histograms of hop counts and lock latencies, with 16 buckets each."""
         return {
             "hop_count": tuple(self.counters.hop_buckets[i] for i in range(16)),
             "locks": tuple(self.counters.lock_buckets[i] for i in range(16)),
         }
 
     def db_counters(self, uint32_t db_id):
-        """Counters of one database; `holds` and `relieved` are this daemon's own."""
+        """Counters of one database. Upstream does not have `holds` and `relieved`."""
         cdef Db *db = self.need(db_id)
         return {
             "locks.num_calls": db.stats.lock_calls,
@@ -435,7 +435,7 @@ cdef class RecordsPort(Sites):
         }
 
     def db_buckets(self, uint32_t db_id):
-        """Sixteen counters each of one database."""
+        """Like `buckets`, for one database."""
         cdef Db *db = self.need(db_id)
         return {
             "hop_count": tuple(db.stats.hop_buckets[i] for i in range(16)),
@@ -443,7 +443,7 @@ cdef class RecordsPort(Sites):
         }
 
     def hot_keys(self, uint32_t db_id):
-        """(migrations within one second, key) of the most moved records, most moved last."""
+        """(migrations within one second, key) of the hottest records, in ascending order."""
         cdef Db *db = self.need(db_id)
         return [(db.hot[i].count, <bytes>db.hot[i].key) for i in range(db.hot.size())]
 
@@ -479,8 +479,7 @@ cdef class RecordsPort(Sites):
         }
 
     def reset_counters(self):
-        """Reset counters, latencies, buckets and hot keys, but not the numbers of calls and locks that wait.
-        """
+        """Reset all statistics except the gauges of pending calls and locks."""
         cdef uint32_t pending = self.counters.pending_calls
         cdef uint32_t waiting = self.counters.lock_pending, current = self.counters.lock_current
         cdef Db *db

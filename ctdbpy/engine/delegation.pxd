@@ -9,7 +9,7 @@ from ctdbpy.engine.calls cimport Calls
 from ctdbpy.engine.engine_types cimport Buffer, Db, Header
 
 cdef enum Course:
-    GO_ON = -1      # not settled here: handle the call as usual
+    GO_ON = -1  # handle the call as for a record without read-only copies
 
 cdef enum:
     OP_INTERNAL = 100

@@ -9,7 +9,7 @@ Before a client may write, all copies are revoked:
 
 1. The dmaster marks the record as revoking, and defers calls for it.
 2. The core makes every node with a copy store a newer, ordinary version (upcall REVOKE).
-3. The core calls `revoked`, and the deferred calls go on.
+3. The core calls `revoked`, and the deferred calls resume.
 
 A recovery rewrites every record, and so ends all delegations.
 
@@ -45,7 +45,7 @@ from ctdbpy.engine.queues cimport DONE, FAILED, LOCKED
 
 cdef enum:
     NODE_DELETED = 0x10
-    # Layout of OP_INTERNAL, a packet that only the engine itself makes: header, db_id, good, keylen, key.
+    # Layout of the engine's own OP_INTERNAL packet: header, db_id, succeeded, keylen, key.
     INTERNAL_DATA = 44
     RECORD_DATA = 16
     BUFFER_DATA = 8
@@ -97,7 +97,7 @@ cdef class Delegation(Calls):
 
     cdef int delegate(self, Db *db, const char *key, uint32_t keylen, Header *header, uint32_t requester,
                       uint32_t reqid) noexcept nogil:
-        """Send a copy to a node. First store that the node has one, and the record's new flags."""
+        """Send a read-only copy to a node, after storing the tracking entry and the record's new flags."""
         cdef size_t byte = requester >> 3, size
         cdef uint32_t datalen = self.datalen()
         cdef Header copy
@@ -170,10 +170,7 @@ cdef class Delegation(Calls):
         return tdb_error(db.tracking) == TDB_ERR_NOEXIST
 
     cdef cbool holders(self, Db *db, const char *key, uint32_t keylen, vector[uint32_t] *pnns) noexcept nogil:
-        """Add the nodes that have a copy to pnns, without this node and deleted ones.
-
-        False if libtdb fails.
-        """
+        """Add the other nodes that have a copy to pnns, except deleted ones. False if libtdb fails."""
         cdef uint32_t pnn, count
         if not self.read_bitmap(db, key, keylen):
             return False
@@ -266,7 +263,7 @@ cdef class Delegation(Calls):
         self.upcall(UPCALL_REVOKE, db.db_id, self.generation, text.data(), text.size())
 
     cdef void submit_revoked(self, uint32_t db_id, const char *key, uint32_t keylen, cbool good) noexcept nogil:
-        """Handle the core's answer as a packet of this node: it may have to wait for the chain lock."""
+        """Wrap the result of a revocation in an internal packet, so that it can wait for the chain lock."""
         cdef string packet
         cdef char *p
         packet.resize(INTERNAL_DATA + keylen)
@@ -331,7 +328,7 @@ cdef class Delegation(Calls):
         return False
 
     cdef void repeat_deferred(self, Db *db, const char *key, uint32_t keylen, cbool good) noexcept nogil:
-        """Repeat the deferred calls after a revocation: writes at once, reads a little later.
+        """Retry the deferred calls after a revocation: writes at once, reads a little later.
 
         Reads that came first would create copies again before any write. If not all copies could be revoked,
         all calls are repeated later.

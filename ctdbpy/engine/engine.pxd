@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# The record engine: the methods that its pump calls.
+# The record engine: the methods that the event loop calls.
 
 from libc.stdint cimport uint32_t
 from libcpp.deque cimport deque

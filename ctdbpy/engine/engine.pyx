@@ -3,32 +3,31 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """The record engine as Python sees it: bytes and time in, bytes and upcalls out.
 
-The engine is a stack of classes. Each has a module of its own and inherits from the one
-above it in this list:
+The engine is a stack of classes, one per module. Each inherits from the one above it in this list:
 
-    connections  Connections  clients, node links, framing, upcalls: received, packet_to, packet_to_node, end
-    routing      Routing      messages, tunnels, controls, traverse data: message, deliver, listen, expand
-    records      RecordStore  records and the rule for storing: lock, read, read_or_create, store, lmaster
-    relief       Relief       how long a contended record stays here: settle, held_until, note_arrival
-    waiting      Waiting      queues and timers: must_wait, waits, enqueue, replay, run_timers
-    calls        Calls        calls sent to other nodes: send_call, answer, finish_pending, restart_calls
-    delegation   Delegation   read-only copies: client_readonly, node_readonly, delegate, revoke
-    ownership    Ownership    migration of records: handle, client_call, node_call, give_away, become_dmaster
-    answers      Answers      controls answered without Python: answer_control, reply_to
-    relays       Relays       controls passed on to other nodes without Python: relay, relayed
-    pushes       Pushes       copies of a record on all nodes: push, store_copy, push_deletion
-    file_locks   FileLocks    fewer round trips between sites for smbd's locks: fetch_ahead, prepare_wakeup
-    sites        Sites        what the core calls about remote nodes: set_far, shut_out, reclaim
-    port         RecordsPort  what the core calls: set_map, attach_tdb, set_frozen, vacuuming, counters
-    engine       Engine       what the pump calls: run, feed_client, take_client, take_upcalls
+    connections    clients, node links, framing, upcalls: handle_received, begin_packet, close_conn
+    routing        messages, tunnels, controls, traverse data: route_message, deliver, subscribe
+    records        local records: lock, read, read_or_create, store, lmaster
+    hot_records    how long a contended record stays here: pin_if_hot, held_until, note_arrival
+    queues         queues and timers: queue_behind_others, queue_unless_done, replay, run_timers
+    calls          calls to other nodes: send_call, answer_call, finish_pending, restart_calls
+    delegation     read-only copies: delegate, revoke
+    ownership      migration: handle, handle_client_call, handle_node_call, migrate_to, become_dmaster
+    fast_controls  controls answered without Python: answer_control, begin_control_reply
+    forwarding     controls forwarded without Python: forward_control, forward_reply
+    pushes         copies of a record on all nodes: push, store_copy, push_deletion
+    file_locks     fewer WAN round trips for smbd's locks: fetch_ahead, prepare_wakeup
+    sites          records on remote nodes: reclaim
+    core_api       what the core calls: attach_tdb, set_frozen, vacuuming, counters
+    engine         what the event loop calls: run, feed_client, pop_client_output, pop_upcalls
 
-Some methods are empty where they are first declared, and later classes fill them: `client_packet`,
-`node_packet`, `node_reply`, `forget`, `handle`, `take_copy`.
+Later classes extend these hooks: `handle_client_packet`, `handle_node_packet`, `handle_node_reply`,
+`cleanup_conn`, `handle`, `store_readonly_copy`.
 
-The pump (in the daemon or in the simulator) adds connections and moves their bytes, by `feed_client`,
-`take_client` and their like, or compiled in `daemon.loop.poller`. Once per turn of its loop it calls `run` and
-passes on what `take_upcalls` returns. The core sets vnnmap, node flags and tunables, and reads counters. The
-engine decides nothing about the cluster and knows no socket, file name or clock.
+The pump (the I/O loop of the daemon or simulator) adds connections and moves their bytes, with `feed_client`,
+`pop_client_output` and so on, or directly in `daemon.loop.poller`. In each turn it calls `run` and dispatches
+the upcalls. The core sets vnnmap, node flags and tunables, and reads counters. The engine makes no cluster
+decisions, and uses no socket, file name or clock.
 """
 
 import struct
@@ -99,7 +98,7 @@ cdef class Engine(RecordsPort):
         self.turn()
 
     def run(self, double now_s):
-        """Do one turn at the given time, for pumps that move bytes themselves."""
+        """Run one turn at the given time. For callers that do not use the compiled poller."""
         cdef size_t i
         # Round: a `deadline_s` that is passed back as `now_s` must not be a microsecond early.
         self.now_us = <uint64_t>(now_s * 1e6 + 0.5)
@@ -147,14 +146,14 @@ cdef class Engine(RecordsPort):
         return NULL
 
     def close_client(self, uint32_t client_id, str reason):
-        """End a client's connection; the upcall CLIENT_CLOSED follows."""
+        """Close a client's connection; the upcall CLIENT_CLOSED follows."""
         cdef Conn *conn = self.client(client_id)
         cdef bytes why = reason.encode()
         if conn != NULL:
             self.end(conn, why)
 
     def close_link(self, uint32_t link_id, str reason):
-        """End one direction of a link; the upcall LINK_CLOSED follows."""
+        """Close one direction of a link; the upcall LINK_CLOSED follows."""
         cdef Conn *conn = self.link(link_id)
         cdef bytes why = reason.encode()
         if conn != NULL:
@@ -168,17 +167,17 @@ cdef class Engine(RecordsPort):
             return
         cdef char *room = conn.inbound.reserve(len(data))
         if room == NULL:
-            self.end(conn, b"out of memory for what it sends")
+            self.end(conn, b"out of memory for its receive buffer")
             return
         memcpy(room, <char *>data, len(data))
         self.received(conn, len(data))
 
     def feed_client(self, uint32_t client_id, bytes data not None):
-        """Take in bytes from a client, in pieces of any size."""
+        """Process bytes from a client, in chunks of any size."""
         self.feed_conn(self.client(client_id), data)
 
     def feed_link(self, uint32_t link_id, bytes data not None):
-        """Take in bytes from a node, in pieces of any size."""
+        """Process bytes from a node, in chunks of any size."""
         self.feed_conn(self.link(link_id), data)
 
     cdef bytes take_conn(self, Conn *conn):
@@ -233,7 +232,7 @@ cdef class Engine(RecordsPort):
         tdb_chainlock_unmark(db.tdb, as_data(key))
 
     def lock_failed(self, uint32_t db_id, bytes key not None):
-        """Note that no waiter process could take this lock. The engine goes on trying by itself."""
+        """Note that no waiter process could acquire this lock. The engine keeps retrying by itself."""
         cdef Db *db = self.db(db_id)
         if db == NULL:
             return
@@ -298,7 +297,7 @@ cdef class Engine(RecordsPort):
         self.core_srvids.insert(srvid)
 
     def unlisten_for_core(self, uint64_t srvid):
-        """End `listen_for_core`."""
+        """Undo `listen_for_core`."""
         self.core_srvids.erase(srvid)
 
     # -- clients and messages ----------------------------------------------------------------

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Plain data structures that the Cython modules of the record engine share. Nothing is decided here; all
-// decisions are in the .pyx files.
+// Data structures that the Cython modules of the record engine share. All logic is in the .pyx files.
 
 #pragma once
 
@@ -104,10 +103,10 @@ struct Conn {
     uint32_t pnn = 0;            // peer of a link
     uint32_t pid = 0;            // process id of a client, 0 if unknown
     Buffer in, out;
-    bool dirty = false;          // out has bytes not offered to the kernel in this turn
-    bool blocked = false;        // the kernel took less than offered; wait for EPOLLOUT
+    bool dirty = false;          // `out` has bytes that this turn of the loop has not written yet
+    bool blocked = false;        // the last write was short; wait for EPOLLOUT
     bool closing = false;        // no more input; freed at the end of the turn
-    std::string why;             // reason of closing
+    std::string why;
     std::vector<uint64_t> srvids;
     std::vector<uint64_t> tunnels;
     uint64_t packets_in = 0;
@@ -129,12 +128,12 @@ struct KeyWait {
     uint64_t due_us = 0;
     uint64_t since_us = 0;
     uint32_t attempts = 0;
-    bool holding = false;        // the record stays on this node until due_us; no lock is missing
+    bool holding = false;        // waits for the end of the record's hold time (due_us), not for a lock
     bool asked = false;          // a waiter process has been asked to take the lock
     bool in_timers = false;
 };
 
-// A call that this node sent on to another node on behalf of a client.
+// A call that this node has sent to another node on behalf of a client.
 struct Pending {
     bool used = false;
     uint32_t turn = 0;           // upper bits of the reqid, so that late replies do not match
@@ -142,7 +141,7 @@ struct Pending {
     uint32_t db_id = 0;
     uint64_t start_us = 0;
     bool readonly = false;       // asked for a read-only copy
-    // The node that should have the record. This node's own pnn if there was no doubt about it.
+    // The last known dmaster. This node's own pnn if the reply is not to be counted as a hit or miss.
     uint32_t supposed = 0;
     std::string key;
     std::string packet;          // the client's packet, to send it again after a recovery
@@ -167,8 +166,8 @@ struct Migrations { uint64_t hash = 0; uint32_t second = 0, count = 0; };
 // A record that has just arrived. The hash shows whether its data has changed since.
 struct Arrival { uint64_t hash = 0; uint64_t at_us = 0; uint64_t data_hash = 0; };
 
-// A sticky record: it stays on this node for a while each time it arrives. It is sticky because its database
-// is, or because many clients here wait for it (`relieved`).
+// A sticky record is pinned to this node for a while each time it arrives. It is sticky because its database
+// is, or because many local clients wait for it (`relieved`, see the RecordRelief tunables).
 struct Sticky { uint64_t until_us = 0; uint64_t pinned_until_us = 0; bool relieved = false; };
 
 struct DbStats {
@@ -202,7 +201,7 @@ struct Db {
 // A control that a client has sent to another node.
 struct Relay {
     uint32_t pnn = 0, client_id = 0;
-    uint32_t reqid = 0;          // the client's own
+    uint32_t reqid = 0;          // as the client sent it
     uint64_t due_us = 0;
 };
 
@@ -213,7 +212,7 @@ struct Push {
     std::string packet;
 };
 
-// A pushed record. It points into its packet.
+// A parsed push. Key and value point into the packet.
 struct Pushed {
     uint32_t opcode = 0, generation = 0, keylen = 0, valuelen = 0;
     Db *db = nullptr;

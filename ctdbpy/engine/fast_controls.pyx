@@ -66,10 +66,7 @@ cdef class Answers(Ownership):
 
     cdef char *reply_to(self, Conn *conn, uint32_t reqid, uint32_t status, size_t datalen,
                         size_t errorlen) noexcept nogil:
-        """Begin the answer to a control.
-
-        Returns where data and error text belong; NULL if it cannot be sent.
-        """
+        """Begin a control's reply. Returns where to write data and error text; NULL if it cannot be sent."""
         cdef char *p = self.packet_to(conn, OP_REPLY_CONTROL, REPLY_CONTROL_DATA + max(datalen + errorlen, <size_t>4),
                                       reqid, self.pnn if conn.kind == CONN_CLIENT else conn.pnn, self.pnn)
         if p == NULL:
@@ -89,7 +86,7 @@ cdef class Answers(Ownership):
         if length > n - CONTROL_DATA:
             return False
         if opcode == GETVNNMAP:
-            # smbd asks before each push. The leader's question has to stay behind its SETVNNMAP.
+            # smbd sends it before each push. The leader's must not overtake its SETVNNMAP in the core.
             if asker.kind != CONN_CLIENT or length or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY:
                 return False
             self.answer_vnnmap(asker, load32(p + AT_REQID))

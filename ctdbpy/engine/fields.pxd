@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# Where the fields of packets are, in bytes from the start. Offsets, not structs: packets arrive at any alignment.
+# Byte offsets of packet fields. Structs would not work, because packets arrive at any alignment.
 # Source: docs/reference 5.3.
 
 cdef enum:
@@ -49,7 +49,7 @@ cdef enum:
     # REQ_TUNNEL
     AT_TUNNEL_ID = 32
     AT_TUNNEL_DATALEN = 44
-    # The engine's packet to itself, after read-only copies were revoked
+    # Internal packet that reports the result of revoking read-only copies
     AT_REVOKED_DB_ID = 32
     AT_REVOKED_GOOD = 36
     AT_REVOKED_KEYLEN = 40

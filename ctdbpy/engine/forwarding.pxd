@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# Controls that clients send to other nodes, passed on without Python.
+# Controls that clients send to other nodes, forwarded without Python.
 
 from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool

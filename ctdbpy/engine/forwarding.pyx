@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""Questions of clients about processes on other nodes, passed on without Python.
+"""Forwards CHECK_PID_SRVID controls from clients to other nodes, without Python.
 
-When several nodes have a file open, smbd asks for each of the other processes if it still exists, with nearly
-every open, close and lock. The request ids of these packets have their highest bit set. The core uses only
-lower ones, so the answers are told apart.
+When several nodes have a file open, smbd checks on nearly every open, close and lock whether the other
+processes still exist. Forwarded controls have the highest bit of their request id set. The core never sets
+it, so the replies can be told apart.
 
 Source: docs/reference 5.7.
 """
@@ -29,7 +29,7 @@ cdef enum:
     CONTROL_NOREPLY = 1
     CHECK_PID_SRVID = 151
     NODE_DISCONNECTED = 0x01
-    # More than that go through the core.
+    # Controls beyond this limit go through the core.
     RELAYS_MAX = 100000
 
 cdef uint32_t RELAYED = 0x80000000
@@ -75,7 +75,7 @@ cdef class Relays(Answers):
         return True
 
     cdef uint32_t new_reqid(self) noexcept nogil:
-        """The id for a control whose answer the engine handles itself."""
+        """A new request id for a control whose reply the engine handles itself."""
         self.last_reqid = (self.last_reqid + 1) | RELAYED
         return self.last_reqid
 
@@ -86,7 +86,7 @@ cdef class Relays(Answers):
             Answers.node_reply(self, pnn, p, n)
 
     cdef void relayed(self, uint32_t pnn, const char *p, size_t n) noexcept nogil:
-        """Give another node's answer to the client that has asked. It may come too late for that."""
+        """Forward a node's reply to the client, unless the control has timed out."""
         cdef Conn *conn
         cdef char *q
         cdef uint32_t datalen = load32(p + AT_REPLY_DATALEN), errorlen = load32(p + AT_REPLY_ERRORLEN)
@@ -126,7 +126,7 @@ cdef class Relays(Answers):
     # -- time --------------------------------------------------------------------
 
     cdef void run_timers(self) noexcept nogil:
-        # They are in the order in which they were sent, except when the numbers begin anew.
+        # The map is in order of sending, except when request ids wrap around.
         while not self.relays.empty() and dereference(self.relays.begin()).second.due_us <= self.now_us:
             self.fail_relay(&dereference(self.relays.begin()).second, b"ctdb_control timed out")
             self.relays.erase(self.relays.begin())

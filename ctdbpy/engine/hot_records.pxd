@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# Records that many clients want: hot keys, hold times, sticky records.
+# Contended records: hot keys, hold times, sticky records.
 
 from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool

@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""Records that many clients want at once: which they are, and how long each stays here before it migrates on.
+"""Detects contended records, and decides how long each stays on this node before it migrates again.
 
 A record stays on this node for a limited time by one of three rules:
 
 - *Hold*: it has just arrived and its client has not used it yet. It stays for RecordHoldUs.
 - *Sticky*: its database is sticky, and a call needed HopcountMakeSticky hops to find it. For StickyDuration
   it stays for StickyPindown each time it arrives.
-- *Relief*: it arrived RecordReliefMoves times within a second, and more clients here wait for it. For
-  RecordReliefSeconds it stays 50 us for each waiting client, RecordReliefUs at most, so that one migration
-  serves all of them.
+- *Relief* (automatic stickiness): it arrived RecordReliefMoves times in a second, and more local clients wait
+  for it. For RecordReliefSeconds it stays 50 us per waiting client, at most RecordReliefUs, so that one
+  migration serves them all.
 """
 
 from cython.operator cimport dereference, postincrement
@@ -26,8 +26,8 @@ cdef enum:
     MIGRATION_WAYS = 4
     ARRIVAL_SLOTS = 1024
     STICKY_KEYS_MAX = 10000
-    # How long a relieved record stays for each waiting client.
-    # 50 instead of 200, with RecordHoldUs 300 instead of 500, gave 1.65 times the migrations on 30 keys.
+    # Under the relief rule, a record stays this long per waiting client. On 30 keys, 50 us with
+    # RecordHoldUs=300 gave 1.65 times as many migrations as 200 us with 500.
     RELIEF_STEP_US = 50
 
 
@@ -92,7 +92,7 @@ cdef class Relief(RecordStore):
 
     cdef void note_arrival(self, Db *db, const char *key, uint32_t keylen, const char *data,
                            uint32_t datalen) noexcept nogil:
-        """Remember when a record arrived for a client here: `held_until` gives the client time to use it."""
+        """Remember when a record arrived, so that `held_until` gives the local client time to use it."""
         cdef Arrival *arrival
         cdef uint64_t hashed
         if self.hold_us == 0:
@@ -106,7 +106,7 @@ cdef class Relief(RecordStore):
         arrival.data_hash = hash64(data, datalen)
 
     cdef void settle(self, Db *db, const char *key, uint32_t keylen, uint32_t waiters) noexcept nogil:
-        """Decide how long a record that has just arrived stays here, if it is sticky or needs relief.
+        """Pin a record that has just arrived to this node, if it is sticky or contended.
 
         waiters: number of further calls here that wait for it.
         """
@@ -131,15 +131,14 @@ cdef class Relief(RecordStore):
             return
         pin_us = self.pindown_us
         if sticky.relieved:
-            # Without waiting clients the record moves on at once. So records that nodes use in
-            # turns are not slowed down.
+            # Without waiting clients it is not pinned, so nodes that alternate on a record are not delayed.
             pin_us = <uint64_t>RELIEF_STEP_US * waiters
             if pin_us > self.relief_pindown_us:
                 pin_us = self.relief_pindown_us
         sticky.pinned_until_us = self.now_us + pin_us
 
     cdef uint64_t held_until(self, Db *db, const char *key, uint32_t keylen) noexcept nogil:
-        """Time until which the record in self.record stays here; 0 if it may go.
+        """Time until which the record in self.record stays here; 0 if it may migrate.
 
         If it arrived less than RecordHoldUs ago and its data is unchanged, the client here has not used it
         yet. If it went now, the client would have to fetch it again.

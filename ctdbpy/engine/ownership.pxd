@@ -11,9 +11,9 @@ from ctdbpy.engine.delegation cimport Delegation
 from ctdbpy.engine.engine_types cimport Db, Header
 
 cdef class Ownership(Delegation):
-    cdef cbool answered              # the packet in hand has answered a call, which must be finished
-    cdef unordered_map[string, uint32_t] awaited    # by key of a lock: how many commits have to be here first
-    cdef unordered_set[uint32_t] shut               # lost remote nodes: they give and get no record
+    cdef cbool answered         # the current packet answered a call; `finish_pending` is due
+    cdef unordered_map[string, uint32_t] awaited  # by transaction lock key: commits still to arrive
+    cdef unordered_set[uint32_t] shut       # lost remote nodes: no record migrates to or from them
 
     cdef void note_commit(self, const char *p, size_t n) noexcept nogil
 

@@ -6,12 +6,12 @@
 A client asks for a record that another node owns:
 
 1. This node sends the call to the last known owner. If the record is not there any more, that node forwards
-   the call to the lmaster, and the lmaster to the dmaster. (Records that move often: see `whom_to_ask`.)
-2. The dmaster stores that it has given the record away, then sends it to the lmaster.
+   the call to the lmaster, and the lmaster to the dmaster. (For hot records see `choose_target`.)
+2. The dmaster stores the new dmaster in the record's header, then sends the record to the lmaster.
 3. The lmaster stores the new dmaster, then passes the record on.
 4. This node stores the record as its dmaster and answers the client.
 
-Every node stores first and sends then, so that a crash in between loses nothing.
+Every node stores before it sends, so that a crash in between loses nothing.
 
 Source: docs/reference 5.3 and 7.3.
 """
@@ -40,14 +40,14 @@ from ctdbpy.engine.queues cimport DONE, FAILED, HOLD, LOCKED
 cdef enum:
     REQ_DMASTER_DATA = 60
     REPLY_DMASTER_DATA = 56
-    # After so many hops a call will not find an owner: the record was lost when a link broke.
+    # A call with this many hops will never find a dmaster: the record was lost when a link broke.
     HOPS_LOST = 10000
     OP_MESSAGE = 5
-    # A message with a `wire.sites.CommitNotice`: its whole length, and where the lock's key is.
+    # Length of a message with a `wire.sites.CommitNotice`, and the offset of the transaction lock's key.
     NOTICE_BYTES = 86
     NOTICE_KEY = 60
     MESSAGE_DATA = 44
-    # How often a lock that waits for a commit is tried again.
+    # Retry interval for a transaction lock record that waits for a commit.
     AWAIT_US = 2000
 
 cdef uint64_t SRVID_COMMITTED = 0xF7D0000000000000
@@ -79,9 +79,9 @@ cdef class Ownership(Delegation):
             self.handle(0, p, n, False)
 
     cdef void note_commit(self, const char *p, size_t n) noexcept nogil:
-        """If this packet announces a commit, keep the lock of its database out until `commit_arrived`.
+        """If this packet announces a commit, delay the database's transaction lock until `commit_arrived`.
 
-        The core would be too late for that: the lock may be the next packet of the same read.
+        The core would react too late: the lock's record may be in the very next packet.
         """
         if n >= NOTICE_BYTES and load32(p + AT_OPERATION) == OP_MESSAGE \
                 and load64(p + AT_MESSAGE_SRVID) == SRVID_COMMITTED \
@@ -158,7 +158,7 @@ cdef class Ownership(Delegation):
         return DONE
 
     cdef int node_call(self, char *p, size_t n, cbool queued) noexcept nogil:
-        """Handle a node's call: give the record away, send a read-only copy, or forward the call."""
+        """Handle a node's call: migrate the record to it, send a read-only copy, or forward the call."""
         cdef uint32_t keylen, requester = load32(p + AT_SRCNODE), reqid = load32(p + AT_REQID)
         cdef const char *key = p + CALL_DATA
         cdef Db *db
@@ -228,7 +228,7 @@ cdef class Ownership(Delegation):
         return self.give_away(db, key, keylen, &header, requester, reqid)
 
     cdef void refuse(self, uint32_t requester, uint32_t operation, uint32_t reqid) noexcept nogil:
-        """Answer a node's call with status -1. After REPLY_ERROR it asks again, after REPLY_CALL it does not."""
+        """Answer a node's call with status -1. The node retries after REPLY_ERROR, not after REPLY_CALL."""
         cdef char *q = self.packet_to_node(requester, operation, REPLY_CALL_DATA, reqid, self.pnn)
         if q != NULL:
             store32(q + AT_REPLY_STATUS, <uint32_t>-1)
@@ -248,7 +248,7 @@ cdef class Ownership(Delegation):
 
     cdef int give_away(self, Db *db, const char *key, uint32_t keylen, Header *header, uint32_t requester,
                        uint32_t reqid) noexcept nogil:
-        """Make another node dmaster. First store that, then send the record there by way of the lmaster."""
+        """Make another node dmaster: store the new header, then send the record via the lmaster."""
         cdef uint32_t lmaster = self.lmaster(key, keylen), datalen = self.datalen()
         cdef const char *data = self.data()
         if requester >= self.node_flags.size():
@@ -351,8 +351,7 @@ cdef class Ownership(Delegation):
             return FAILED
         if header.dmaster != sender and not (header.rsn <= 1 and header.dmaster == self.pnn
                                              and self.datalen() == 0):
-            # The sender gave away a record that it did not own. Two nodes may both think
-            # that they are its dmaster.
+            # The sender migrated a record that it did not own, so there may be two dmasters.
             self.complain(b"dmaster", db, sender)
             return DONE
         if dmaster == self.pnn or (not self.shut.empty() and self.shut.count(dmaster)):

@@ -8,8 +8,8 @@
 3. Each of them stores the copy, unless its own is as new, and answers.
 4. After the last answer, this node answers smbd.
 
-A push waits as a call does, without a timeout, and starts again in a new generation. An error would make smbd
-panic. Copies are not synced, because a daemon that starts clears its volatile databases.
+Like a call, a push has no timeout and is retried in a new generation, because an error would make smbd panic.
+Copies are not synced to disk, because a daemon clears its volatile databases at startup.
 
 Source: docs/decisions/030; db_ctdb_storev in Samba 4.25's dbwrap_ctdb.c.
 """
@@ -80,7 +80,7 @@ cdef class Pushes(Relays):
             Relays.node_control(self, pnn, p, n)
 
     cdef cbool parse_push(self, const char *p, size_t n, Pushed *pushed) noexcept nogil:
-        """False for other controls, and for those that the core has to refuse."""
+        """Parse a push or deletion. False for other controls and malformed ones, which go to the core."""
         cdef const char *data = p + CONTROL_DATA
         cdef uint32_t left
         if n < CONTROL_DATA + AT_KEY:
@@ -155,8 +155,8 @@ cdef class Pushes(Relays):
     cdef int push(self, Pushed *pushed, uint32_t client_id, const char *p, size_t n) noexcept nogil:
         """Send the copies, if the record still has the client's value. The chain is locked.
 
-        If the other nodes have gone on without this one, it may have a newer value. After a successful push
-        smbd would overwrite that.
+        If the cluster has recovered without this node, the record may have a newer value. After a successful
+        push, smbd would overwrite it.
         """
         cdef Header held
         if not self.read_or_create(pushed.db, pushed.key, pushed.keylen, &held):
@@ -182,14 +182,14 @@ cdef class Pushes(Relays):
         push.client_id, push.unanswered = client_id, self.push_targets.size()
         push.packet.assign(p, n)
         self.pushed_dbs.insert(pushed.db.db_id)
-        # A node without a link never answers. A recovery follows then, which starts the push again.
+        # A node without a link never replies. The coming recovery retries the push.
         for target in self.push_targets:
             self.send_copy(target.first, target.second, reqid, pushed)
         if push.unanswered == 0:
             self.end_push(reqid, True)
 
     cdef void send_copy(self, uint32_t pnn, uint32_t opcode, uint32_t reqid, Pushed *pushed) noexcept nogil:
-        """With reqid 0, the node does not answer."""
+        """Send a copy of the record to one node. With reqid 0, no reply is requested."""
         cdef uint32_t length = AT_KEY + pushed.keylen + 4 + pushed.valuelen
         cdef char *q = self.packet_to_node(pnn, OP_REQ_CONTROL, CONTROL_DATA + length, reqid, self.pnn)
         if q == NULL:
@@ -207,7 +207,7 @@ cdef class Pushes(Relays):
     cdef int push_deletion(self, Pushed *pushed) noexcept nogil:
         """Empty the copies of a deleted record. The chain is locked.
 
-        smbd leaves them to vacuuming. The loss of this node would then bring closed handles back.
+        smbd leaves that to vacuuming. Until then, losing this node would resurrect closed handles.
         """
         if self.read(pushed.db, pushed.key, pushed.keylen, &pushed.header) == RECORD_FOUND \
                 and pushed.header.dmaster == self.pnn and pushed.header.rsn > 0 and self.datalen() == 0:
@@ -256,7 +256,7 @@ cdef class Pushes(Relays):
     # -- on the other nodes -------------------------------------------------------------
 
     cdef int store_copy(self, Pushed *pushed) noexcept nogil:
-        """Store a copy, unless it is outdated: the record may have migrated faster. The chain is locked."""
+        """Store a copy, unless a migration has overtaken it with a newer version. The chain is locked."""
         cdef Header held
         cdef int found = self.read_as_dmaster(pushed.db, pushed.key, pushed.keylen, &held)
         cdef cbool is_newer
@@ -280,7 +280,7 @@ cdef class Pushes(Relays):
 
 
 cdef inline cbool ends_with_value(const char *data, uint32_t datalen, Pushed *pushed) noexcept nogil:
-    # Until its push has ended, smbd has its server id before the value, as a lock.
+    # During a push, smbd prefixes the value with its server id, as a lock.
     return pushed.valuelen == 0 or (
         datalen >= pushed.valuelen and memcmp(data + datalen - pushed.valuelen, pushed.value, pushed.valuelen) == 0
     )

@@ -10,7 +10,7 @@ from ctdbpy.engine.engine_types cimport Conn, Db, KeyWait, Queued
 from ctdbpy.engine.hot_records cimport Relief
 
 cdef enum Verdict:
-    DONE = 0        # handled, or dropped for good
+    DONE = 0        # handled or dropped
     LOCKED = 1      # another process holds the chain lock: try again
     HOLD = 2        # the record stays here until self.hold_until_us
     FAILED = 3      # libtdb failed and nothing was sent: keep the packet
@@ -19,15 +19,15 @@ ctypedef KeyWait *KeyWait_ptr
 
 cdef class Waiting(Relief):
     cdef multimap[uint64_t, KeyWait_ptr] timers
-    cdef deque[Queued] late                  # packets to repeat at late_us
+    cdef deque[Queued] late           # packets to retry at retry_at_us
     cdef uint64_t late_us
     cdef uint64_t hold_until_us
     cdef size_t node_waiting_bytes           # memory that queued packets from nodes take
     cdef uint64_t complained_us
-    cdef uint64_t log_latency_us             # what takes longer is told; 0: nothing is
+    cdef uint64_t log_latency_us             # slower operations are logged; 0: none
     cdef cbool recovering
-    # expired: this node had no lease when the loop looked last. withheld: no call is executed since the lease
-    # ended, until a recovery ends.
+    # lease_expired: the lease had expired at the last check. suspended: calls are blocked from the loss of
+    # the lease until a recovery ends.
     cdef cbool expired
     cdef cbool withheld
     cdef cbool inactive

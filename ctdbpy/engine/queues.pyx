@@ -3,10 +3,10 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """Queues of packets that wait for a chain lock, for a time, or for the end of a recovery.
 
-If the chain lock for a key is taken, the packets for this key queue in order of arrival. The engine tries the
-lock again after 50 us, then less and less often, down to once per millisecond. After 4 ms it asks for a
-waiter process (upcall LOCK_WAIT), and itself tries only every 20 ms. Queued packets count towards limits, one
-for each client and one for all nodes together, so that no sender can fill the memory.
+While another process holds a key's chain lock, packets for that key queue in order of arrival. The engine
+retries after 50 us, and backs off to once per millisecond. After 4 ms it requests a lock waiter process
+(upcall LOCK_WAIT), and retries only every 20 ms. Queued bytes are limited per client and for all nodes
+together, so that no sender can exhaust the memory.
 """
 
 from cython.operator cimport dereference, preincrement
@@ -51,7 +51,7 @@ cdef class Waiting(Relief):
     # -- queues --------------------------------------------------------------
 
     cdef cbool may_wait(self, Conn *conn, size_t n) noexcept nogil:
-        """True if a client may have one more waiting call of n bytes. Otherwise its connection ends."""
+        """True if a client may queue one more call of n bytes. Otherwise its connection is closed."""
         if conn.waiting >= CALLS_PER_CLIENT:
             self.end(conn, b"it has more than 20000 calls waiting")
             return False
@@ -71,8 +71,7 @@ cdef class Waiting(Relief):
             conn.waiting_bytes += n
         else:
             if self.node_waiting_bytes + n + PACKET_OVERHEAD > BYTES_OF_NODES:
-                # The dropped packet may contain a record. The complaint starts a recovery, which
-                # finds the record again.
+                # The dropped packet may contain a record. This fault triggers a recovery, which restores it.
                 self.counters.dropped += 1
                 if self.now_us >= self.complained_us:
                     self.complained_us = self.now_us + 1000000
@@ -84,7 +83,7 @@ cdef class Waiting(Relief):
         queue.back().bytes.assign(p, n)
 
     cdef void dequeued(self, uint32_t client_id, size_t n) noexcept nogil:
-        """Subtract a packet of n bytes from the limits: it leaves its queue."""
+        """Stop counting a packet of n bytes against its sender's queue limit."""
         cdef Conn *conn
         if client_id == 0:
             self.node_waiting_bytes -= n + PACKET_OVERHEAD
@@ -108,7 +107,7 @@ cdef class Waiting(Relief):
             queue.pop_front()
 
     cdef void replay(self, deque[Queued] *queue) noexcept nogil:
-        """Handle all packets of a queue, in order. A packet that still has to wait is queued anew."""
+        """Handle all packets of a queue, in order. A packet that still has to wait is queued again."""
         cdef deque[Queued] packets
         cdef Queued *first
         packets.swap(queue[0])
@@ -120,7 +119,7 @@ cdef class Waiting(Relief):
             packets.pop_front()
 
     cdef void replay_late(self) noexcept nogil:
-        """Have the packets in self.late handled LATE_US from now, unless a time is set already."""
+        """Start the timer of the retry queue, unless it is running."""
         if self.late_us == 0 and not self.late.empty():
             self.late_us = self.now_us + LATE_US
 
@@ -129,8 +128,8 @@ cdef class Waiting(Relief):
     cdef int handle(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
         """Handle a packet and return a `Verdict`. Defined by subclasses.
 
-        client_id: the client that sent it, 0 for a node. queued: it is in the queue of its key already. If it
-        is not and has to wait, this puts it into a queue.
+        client_id: the sender, 0 for a node. queued: the packet is already in its key's queue. Otherwise this
+        method queues it if it has to wait.
         """
         return DONE
 
@@ -174,7 +173,7 @@ cdef class Waiting(Relief):
         return verdict
 
     cdef void schedule(self, Db *db, KeyWait *wait, int verdict) noexcept nogil:
-        """Set the time at which a queue is tried again. The verdict says why it waits."""
+        """Schedule the next retry of a key's queue. The verdict says why it waits."""
         self.unschedule(wait)
         wait.holding = verdict == HOLD
         if verdict == LOCKED:
@@ -206,9 +205,9 @@ cdef class Waiting(Relief):
     # -- the wait for one lock ------------------------------------------------------
 
     cdef void lock_wanted(self, Db *db, KeyWait *wait) noexcept nogil:
-        """Note that the chain was locked, and set the time of the next try.
+        """Count a failed lock attempt, and schedule the next.
 
-        After ASK_WAITER_AFTER_US it also asks for a waiter process, which would not get the free areas sooner.
+        After ASK_WAITER_AFTER_US, request a waiter process, unless only the free list is busy.
         """
         cdef uint64_t delay_us
         if wait.attempts == 0:
@@ -229,7 +228,7 @@ cdef class Waiting(Relief):
         wait.due_us = self.now_us + (RETRY_ASKED_US if wait.asked else delay_us)
 
     cdef void lock_had(self, Db *db, KeyWait *wait) noexcept nogil:
-        """End the wait for a lock that was taken or is not needed any more, and count how long it took."""
+        """Finish waiting for a lock that was acquired or is no longer needed, and record the latency."""
         cdef double waited_s
         if wait.asked:
             self.lock_dropped(db, wait)
@@ -247,7 +246,7 @@ cdef class Waiting(Relief):
         self.took(b"slow lock %llu", db.db_id, self.now_us - wait.since_us)
 
     cdef void lock_dropped(self, Db *db, KeyWait *wait) noexcept nogil:
-        """Note that no waiter process is busy with this key any more."""
+        """Note that this key no longer has a waiter process."""
         if wait.asked:
             wait.asked = False
             self.counters.lock_current -= 1
@@ -317,14 +316,14 @@ cdef class Waiting(Relief):
         return due
 
     cdef void took(self, const char *words, uint32_t db_id, uint64_t took_us) noexcept nogil:
-        """Tell the core of something that has taken longer than LogLatencyMs, if that is set."""
+        """Report an operation that took longer than LogLatencyMs to the core, if that tunable is set."""
         cdef char text[40]
         if self.log_latency_us and took_us > self.log_latency_us:
             snprintf(text, sizeof(text), words, <unsigned long long>took_us)
             self.upcall(UPCALL_COMPLAINT, db_id, self.pnn, text, strlen(text))
 
     cdef void complain(self, const char *what, Db *db, uint32_t pnn) noexcept nogil:
-        """Report a fault to the core; `engine.COMPLAINT` lists the texts for `what`."""
+        """Report a fault to the core; `engine.FAULT` lists the texts for `what`."""
         cdef string text
         text.assign(what)
         self.upcall(UPCALL_COMPLAINT, db.db_id, pnn, text.data(), text.size())

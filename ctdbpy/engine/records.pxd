@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# Databases and their records: chain locks, record headers, the rule for storing, the queue of deletions.
+# Databases and their records: chain locks, record headers, storing, the delete queue.
 
 from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
@@ -18,7 +18,7 @@ cdef enum DbFlag:
     # Persistent or replicated: every node has a full copy, and writes go through transactions.
     DB_EVERYWHERE = 9
 
-# Limit of the queue of deletions. Further empty records are found when vacuuming walks over the whole file.
+# Limit of the delete queue. A full vacuum scan finds the empty records that did not fit.
 cdef enum:
     DELETIONS_MAX = 1000000
 
@@ -33,7 +33,7 @@ cdef class RecordStore(Routing):
     cdef Buffer record               # the record read last, header and data; empty when there was none
     cdef string keybuf               # a key to look up in a map; reused to avoid allocations
     cdef uint64_t write_errors
-    cdef cbool crowded               # the last `lock` failed because another process had the free areas
+    cdef cbool crowded        # the last `lock` failed because another process held the free list
 
     cdef Db *db(self, uint32_t db_id) noexcept nogil
     cdef uint32_t lmaster(self, const char *key, uint32_t keylen) noexcept nogil

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""Records as this node stores them: reading, the rule for storing, chain locks, and the queue of deletions.
+"""This node's records: reading, storing, chain locks, and the delete queue for vacuuming.
 
-The engine tries chain locks and never waits for them. Nothing else runs between `lock` and `unlock`, so a
-record that was read in between is still what is stored.
+The engine never blocks on a chain lock. A record that it reads between `lock` and `unlock` stays current,
+because nothing else runs in between.
 
 Source: docs/reference 5.4 and 7.3.
 """
@@ -25,7 +25,7 @@ from ctdbpy.store.storing cimport AUTOMATIC, RO_FLAGS, VACUUM_MIGRATED, Storing,
 
 cdef enum:
     HEADER_BYTES = 24
-    # libtdb's number for the list of free areas, beside those of the chains.
+    # The chain number by which libtdb locks its free list.
     FREE_AREAS = -1
 
 
@@ -66,21 +66,18 @@ cdef class RecordStore(Routing):
         return dereference(it).second
 
     cdef uint32_t lmaster(self, const char *key, uint32_t keylen) noexcept nogil:
-        """The lmaster of a key: the node that knows its dmaster.
-
-        This node itself while there is no vnnmap.
-        """
+        """The lmaster of a key, which knows its dmaster; this node while there is no vnnmap."""
         cdef TDB_DATA data = as_data(key, keylen)
         if self.lmasters.size() == 0:
             return self.pnn
         return self.lmasters[tdb_jenkins_hash(&data) % self.lmasters.size()]
 
     cdef cbool lock(self, Db *db, const char *key, uint32_t keylen) noexcept nogil:
-        """Lock a key's chain and the list of free areas; False if another process has either of them.
+        """Lock a key's chain and the free list; False if another process holds either lock.
 
-        Storing a record may need a free area. If another process has their list, libtdb searches all chains
-        for a deleted record in its place, which takes 20 ms with 100,001 chains. That process may even wait
-        for this one to leave the processor.
+        A store may allocate from the free list. If that list is locked, libtdb searches all chains for a dead
+        record to reuse, which takes 20 ms with 100,001 chains. Meanwhile the lock's holder may be waiting for
+        this CPU.
         """
         self.crowded = False
         if tdb_chainlock_nonblock(db.tdb, as_data(key, keylen)) != 0:
@@ -98,8 +95,8 @@ cdef class RecordStore(Routing):
     cdef int read(self, Db *db, const char *key, uint32_t keylen, Header *header) noexcept nogil:
         """Read a record into self.record and `header`; returns a value of `Found`.
 
-        Data shorter than a header counts as absent. A record that libtdb cannot read does not: the caller
-        would replace it with an empty one.
+        Data shorter than a header counts as absent. An unreadable record is reported separately, so that the
+        caller does not overwrite it with an empty one.
         """
         self.record.clear()
         return self.taken(db, tdb_parse_record(db.tdb, as_data(key, keylen), copy_record, &self.record), header)
@@ -126,7 +123,7 @@ cdef class RecordStore(Routing):
         return RECORD_FOUND
 
     cdef const char *data(self) noexcept nogil:
-        """The data behind the header in self.record; NULL if there is none. Valid until the next `read`."""
+        """The data after the header in self.record; NULL if there is none. Valid until the next `read`."""
         return self.record.data() + HEADER_BYTES if self.record.size() > HEADER_BYTES else NULL
 
     cdef uint32_t datalen(self) noexcept nogil:
@@ -157,7 +154,7 @@ cdef class RecordStore(Routing):
 
     cdef cbool store(self, Db *db, const char *key, uint32_t keylen, Header *header, const char *data,
                      uint32_t datalen) noexcept nogil:
-        """Store a record, or delete it if it is empty and not needed here. `header` becomes what is stored."""
+        """Store a record, or delete it if it is empty and not needed here. Updates `header` in place."""
         cdef Storing how
         cdef uint32_t lmaster
         cdef char head[24]

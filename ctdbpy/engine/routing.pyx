@@ -4,7 +4,6 @@
 """Routing of messages, tunnels, controls and traverse data.
 
 A packet goes to the clients that registered for it, to the nodes it is addressed to, or up to the core.
-Nothing is decided here.
 
 Source: docs/reference 5.3, 5.7, 5.8 and 7.7.
 """
@@ -90,10 +89,7 @@ cdef class Routing(Connections):
     # -- messages ------------------------------------------------------------
 
     cdef cbool expand(self, uint32_t destnode, vector[uint32_t] *pnns) noexcept nogil:
-        """Add the nodes that a broadcast address stands for, including this node.
-
-        False if destnode is no broadcast address.
-        """
+        """Add the nodes of a broadcast address, including this node. False for any other address."""
         cdef uint32_t i, mask
         if destnode == BROADCAST_ALL:
             mask = NODE_DELETED
@@ -175,7 +171,7 @@ cdef class Routing(Connections):
     cdef cbool listen(self, Conn *conn, uint64_t srvid) noexcept nogil:
         """Register a client for srvid; repeated registrations count.
 
-        False at the limit: its connection ends.
+        Returns False, and closes the connection, if the client has too many registrations.
         """
         if conn.srvids.size() >= SRVIDS_PER_CLIENT:
             self.end(conn, b"it registered more than 65536 srvids")
@@ -185,10 +181,10 @@ cdef class Routing(Connections):
         return True
 
     cdef cbool unlisten(self, Conn *conn, uint64_t srvid) noexcept nogil:
-        """End one registration of a client; False if there is none."""
+        """Remove one registration of a client; False if there is none."""
         cdef size_t i = conn.srvids.size()
         cdef vector[int] *slots
-        # Search from the end: when a client leaves, `forget` ends its registrations in this order.
+        # Search backwards, the order in which `cleanup_conn` removes a client's registrations.
         while i > 0 and conn.srvids[i - 1] != srvid:
             i -= 1
         if i == 0:

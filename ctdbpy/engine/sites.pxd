@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# What the core asks of the engine in a cluster over several sites.
+# The engine's support for clusters with several sites.
 
 from libc.stdint cimport uint32_t
 from libcpp.string cimport string
@@ -9,7 +9,7 @@ from libcpp.unordered_set cimport unordered_set
 from ctdbpy.engine.file_locks cimport FileLocks
 
 cdef class Sites(FileLocks):
-    # By db_id: keys of the records that this lmaster has passed to remote nodes, and that have not come back.
+    # By db_id: keys of this lmaster's records whose dmaster is a remote node.
     cdef unordered_map[uint32_t, unordered_set[string]] lent
-    # Databases of which `lent` may lack keys.
+    # Databases for which `remote_keys` may be incomplete.
     cdef unordered_set[uint32_t] unlisted

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""What the core asks of the engine in a cluster over several sites. `core.ports.Records` describes each call.
+"""The engine's support for clusters with several sites. `core.ports.Records` describes the methods.
 
 Source: docs/decisions/020.
 """
@@ -21,12 +21,11 @@ from ctdbpy.engine.queues cimport DONE
 
 cdef enum:
     INVALID_GENERATION = 1
-    # Limits of `lent` for each database. Beyond them, its file has to be searched.
+    # Limits of `remote_keys` per database. Beyond them, reclaiming has to scan the file.
     LENT_MAX = 30000
     LENT_KEY_BYTES_MAX = 256
 
-# The lost dmaster has raised the rsn, and other nodes may have copies from it. A reclaimed record has to be
-# newer than all of them.
+# Added to the rsn of a reclaimed record, to make it newer than any copy that the lost dmaster sent out.
 cdef uint64_t RSN_LEAP = 0x100000000
 
 
@@ -39,7 +38,7 @@ cdef void outdate(deque[Queued] *queue) noexcept nogil:
 
 
 cdef class Sites(FileLocks):
-    """Remote nodes leave and enter a generation without a recovery."""
+    """Lets remote nodes leave and join a generation without a recovery."""
 
     def set_far(self, tuple pnns):
         self.far.assign(<size_t>(max(pnns, default=-1) + 1), 0)

@@ -8,7 +8,7 @@ from typing import TypedDict, final
 from ctdbpy.store.tdb import Tdb
 
 class LoadResult(TypedDict):
-    """What the clients of one node did. `waits`: how many waits each bucket has (see `bucket_us`)."""
+    """Totals for one node's clients. `waits` is a latency histogram (see `bucket_us`)."""
 
     changes: int
     migrations: int

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""Load on the record path. It is compiled, so that measurements show the daemon and not the load generator.
+"""Load generator for the record path. It is compiled, so that benchmarks measure the daemon.
 
 Each client is a connection that behaves as smbd does. It locks the chain and reads the record. If this node
 is the record's dmaster, the client changes it and unlocks. If not, it unlocks, asks the daemon, and tries
@@ -43,7 +43,7 @@ cdef enum:
 
 cdef uint32_t MAGIC = 0x43544442
 cdef uint32_t NULL_CALL = 0xFF000001
-# Set if other nodes have read-only copies of the record. Its dmaster must call them back before a change.
+# Set if other nodes have read-only copies of the record. Its dmaster must revoke them before a change.
 cdef uint32_t HAS_DELEGATIONS = 0x01000000
 
 
@@ -112,7 +112,7 @@ cdef class Load:
     cdef uint64_t changes, migrations, wasted
     cdef uint64_t waits[BUCKETS]
     cdef bint failed
-    # A ring passes a message on. With `fetches` it also changes one record each time.
+    # Ring mode forwards a message from node to node. With `fetches` it also changes one record each time.
     cdef bint rings, fetches
     cdef uint32_t next_pnn
     cdef uint64_t srvid
@@ -158,13 +158,13 @@ cdef class Load:
         result = self.work(timeout_s)
         self.walks = False
         if self.left or self.busy:
-            raise RuntimeError(f"{self.left + self.busy} of {count} records were not had within {timeout_s:g} s")
+            raise RuntimeError(f"{self.left + self.busy} of {count} records did not arrive within {timeout_s:g} s")
         return result
 
     def ring(self, uint32_t next_pnn, uint64_t srvid, bint starts, bint fetches, double duration_s):
         """Pass one message round the nodes for this long. With `fetches`, change record 0 each time it comes.
 
-        This takes one client, which has registered `srvid`. The node with `starts` sends the first message.
+        Needs one client, which has registered `srvid`. The node with `starts` sends the first message.
         """
         self.rings = True
         self.fetches = fetches
@@ -191,7 +191,7 @@ cdef class Load:
                     self.next_record(&self.clients[i])
             self.loop()
         if self.failed:
-            raise RuntimeError("a daemon closed a client's connection or sent what is no packet")
+            raise RuntimeError("a daemon closed a client's connection or sent a malformed packet")
         return {
             "changes": self.changes,
             "migrations": self.migrations,
@@ -298,7 +298,7 @@ cdef class Load:
         self.passes += 1
 
     cdef void fetched(self, Client *client) noexcept nogil:
-        """The daemon has answered. The record is here, or it was here and has left again."""
+        """Retry the change after the daemon's reply. The record may already have migrated away again."""
         if not self.try_change(client):
             self.wasted += 1
             self.ask(client)
@@ -326,7 +326,7 @@ cdef class Load:
     # -- packets -----------------------------------------------------------------------
 
     cdef void loop(self) noexcept nogil:
-        """Handle packets until the time is up, or until a walk is done. Calls under way may still end."""
+        """Handle packets until the deadline or the end of a walk. Pending calls get two more seconds."""
         cdef epoll_event events[64]
         cdef int n, i
         cdef uint64_t now = now_ns(), limit_ns = self.end_ns + 2000000000
@@ -369,7 +369,7 @@ cdef class Load:
 
 
 def repeat_control(int fd, bytearray packet, tuple counters, double duration_s):
-    """Send one control again and again, each after the answer to the last. Returns how long each took, in ns.
+    """Send a control repeatedly, each after the previous reply. Returns the latencies in ns.
 
     `counters`: offsets of 64-bit numbers in the packet that grow by one each time, as does its request id.
     Raises RuntimeError if the status of an answer is not 0.

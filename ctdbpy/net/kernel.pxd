@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# System calls for compiled loops over sockets: waiting, receiving, sending, the clock. CLOCK_BOOTTIME is the
-# only one of these clocks that counts the time in which the machine sleeps.
+# System calls for the compiled socket loops. Of these clocks, only CLOCK_BOOTTIME advances during suspend.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 

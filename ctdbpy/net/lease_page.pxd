@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# The page of memory that daemon and guard share. Each field is written by one of them and read by
-# the other, atomically.
+# The memory page that the daemon shares with its guard (the heartbeat process). Each field has one writer,
+# and is accessed atomically.
 
 from libc.stdint cimport int64_t, uint64_t
 
@@ -11,7 +11,7 @@ cdef extern from *:
     typedef struct {
         uint64_t progress;        /* written by the daemon: turns of its loop */
         int64_t serve_until_us;   /* written by the guard, CLOCK_BOOTTIME; 0: no limit */
-        int64_t guard_us;         /* written by the guard: when it looked last */
+        int64_t guard_us;         /* written by the guard: time of its last loop iteration */
         int64_t hold_until_us;    /* as serve_until_us, for the node's public addresses */
     } LeasePage;
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Work on all or many records of a database: walk, push, update, count.
+"""Bulk operations on a database: scan, push, update, count.
 
 The bulk workers use this on files, the simulator on TDBs in memory.
 
@@ -40,7 +40,7 @@ cdef enum:
     HEADER_SIZE = 24
     REC_DATA_SIZE = 16
     REC_BUFFER_SIZE = 8
-    # No client waits for a vacuum scan. After so many records it rests, about ten times as long as they took.
+    # A vacuum scan is background work. After this many records it sleeps about ten times as long as it ran.
     SCAN_RECORDS = 5000
     SCAN_REST_US = 10000
 
@@ -97,7 +97,7 @@ cdef bint _end_chunk(Filter *f) noexcept nogil:
 cdef bint _wanted(Filter *f, TDB_DATA key, TDB_DATA data) noexcept nogil:
     if f.kind == PULL:
         if data.dsize < HEADER_SIZE:
-            # Data shorter than a header is no record, and other nodes refuse a buffer that contains it.
+            # Data shorter than a header is not a record, and other nodes refuse a buffer that contains it.
             return False
         if f.lmaster == 0xFFFFFFFFU:
             return True
@@ -139,7 +139,7 @@ cdef class Walk:
     """Iterates over the records of a TDB, in chunks of at most `limit` bytes (or one larger record).
 
     No lock is held between chunks. A record that exists all the time is returned once; one that is stored or
-    deleted meanwhile may be missing. `traverse`, `pull` and `vacuum_scan` make walks.
+    deleted meanwhile may be missing. Created by `traverse`, `pull` and `vacuum_scan`.
     """
 
     cdef Tdb tdb
@@ -177,26 +177,26 @@ cdef class Walk:
 
     @property
     def count(self):
-        """Number of records so far; all of them after the last chunk."""
+        """Number of records read so far."""
         return self.filter.count
 
     def skip_empty(self, bytes starts):
-        """Leave out the chains that are empty by this result of `chains.chain_starts`."""
+        """Skip empty chains. starts: the result of `chains.chain_starts`."""
         assert starts is None or len(starts) == 4 * self.tdb.hash_size
         self.starts = starts
 
     def at_once(self):
-        """Read all records into memory now. Returns this walk.
+        """Read all records into memory now. Returns self.
 
         The records are one consistent state of the database: other processes cannot change it until this
         returns. Raises StoreError.
         """
-        self.tdb.run(tdb_lockall_read, "keep changes from")
+        self.tdb.run(tdb_lockall_read, "read-lock")
         try:
             while not self.done:
                 self._advance()
         finally:
-            self.tdb.run(tdb_unlockall_read, "allow changes of")
+            self.tdb.run(tdb_unlockall_read, "release the read lock of")
         return self
 
     cdef int _advance(self) except -1:
@@ -274,7 +274,7 @@ cdef uint32_t *_copy_lmasters(tuple lmasters) except? NULL:
 
 
 def traverse(Tdb tdb not None, *, uint32_t reqid, owner=None, bint with_empty=False, size_t limit=131072):
-    """Start a walk for a traverse. Its chunks are back-to-back rec_data with this reqid.
+    """Start a scan for a traverse. Its chunks are back-to-back rec_data with this reqid.
 
     owner: for a volatile database, only return records with this dmaster; None: return all records.
     with_empty: return records without data, too.
@@ -288,7 +288,7 @@ def traverse(Tdb tdb not None, *, uint32_t reqid, owner=None, bint with_empty=Fa
 
 
 def pull(Tdb tdb not None, *, uint32_t db_id, uint32_t lmaster=0xFFFFFFFF, tuple lmasters=(), size_t limit=1000000):
-    """Start a walk for a recovery. Each chunk is one rec_buffer.
+    """Start a scan for a recovery. Each chunk is one rec_buffer.
 
     lmaster: only return the records that belong to this lmaster in the map `lmasters`.
     """
@@ -300,10 +300,7 @@ def pull(Tdb tdb not None, *, uint32_t db_id, uint32_t lmaster=0xFFFFFFFF, tuple
 
 
 def vacuum_scan(Tdb tdb not None, *, uint32_t pnn, size_t limit=131072):
-    """Start a walk over the empty records with dmaster pnn.
-
-    Its chunks are back-to-back rec_data of key and header.
-    """
+    """Start a scan for the empty records with dmaster pnn. Its chunks are back-to-back rec_data."""
     cdef Walk walk = _walk(tdb, VACUUM_SCAN, limit, 0)
     walk.filter.pnn = pnn
     return walk
@@ -357,7 +354,7 @@ cdef uint32_t _check_buffer(bytes buffer, uint32_t db_id) except? 0xFFFFFFFF:
     records = get32(base + 4)
     for i in range(records):
         if size - at < REC_DATA_SIZE:
-            raise ProtocolError(f"cannot decode a rec_buffer: record {i} of {records} begins behind its end")
+            raise ProtocolError(f"cannot decode a rec_buffer: record {i} of {records} begins past its end")
         length = get32(base + at)
         if length > size - at or length < <uint64_t>REC_DATA_SIZE + get32(base + at + 8) + get32(base + at + 12):
             raise ProtocolError(f"cannot decode a rec_buffer: record {i} of {records} has a length that does not fit")
@@ -449,7 +446,7 @@ def push(
     """Store a rec_buffer in a recovery: (number of records, keys of empty ones to schedule for deletion).
 
     Call this within the transaction of a frozen database. Read-only flags are removed. A volatile database
-    applies the rule for storing, as node pnn. Raises ProtocolError before anything is stored, and StoreError.
+    follows `storing.pxd`, as node pnn. Raises ProtocolError before anything is stored, and StoreError.
     """
     cdef tdb_context *ctx = tdb.handle()
     cdef const unsigned char *base = <const unsigned char *>PyBytes_AS_STRING(buffer)
@@ -574,10 +571,9 @@ cdef int _update(Tdb tdb, bytes buffer, uint32_t records, bint is_volatile, uint
                     failed = True
                 elif stored.found or not is_volatile:
                     if stored.rsn >= rsn and (is_volatile or not stored.same):
-                        # The stored record is as new or newer. Refuse an update with other data. With
-                        # the same data, a volatile database keeps its header, so that a late update
-                        # does not set the owner's record back. Elsewhere records have no owner, and all
-                        # nodes store the new header.
+                        # The stored record is at least as new, so different data is refused. With equal data,
+                        # a volatile database keeps its header, so that a late update cannot roll back the
+                        # dmaster's record. Other databases have no dmaster, and store the new header.
                         refused = not stored.same
                     elif prunes and stored.size == 0:
                         failed = stored.found and tdb_delete(ctx, key) != 0

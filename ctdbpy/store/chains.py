@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Tells which hash chains of a TDB file are empty, so that work on a whole database can leave them out.
+"""Finds the empty hash chains of a TDB file, so that bulk operations can skip them.
 
 A file has 100,001 chains, and most of Samba's databases use few of them. libtdb takes 2 ms to visit them all,
 while clients wait for the recovery. Reading the table of chains takes a twentieth of that.
 
 A file begins with a header. If its locks are mutexes, these follow, and then the header again. After it
-come the offset of the first free area and the offset of each chain's first record, or 0.
+come the offset of the free list and the offset of each chain's first record, or 0.
 
 Source: Samba's lib/tdb/common/tdb_private.h (tdb_header) and mutex.c.
 """
@@ -28,7 +28,7 @@ OFFSET_BYTES: Final = 4
 
 
 def mutex_bytes(tdb: Tdb) -> int | None:
-    """Bytes before the second header, 0 without mutexes. None: the file's layout is not the known one."""
+    """Bytes before the second header, 0 without mutexes; None if the file has an unknown layout."""
     try:
         first = _HEADER.unpack(os.pread(tdb.fileno(), HEADER_BYTES, 0))
         version, chains, features, skipped = first
@@ -40,7 +40,7 @@ def mutex_bytes(tdb: Tdb) -> int | None:
 
 
 def chain_starts(tdb: Tdb) -> bytes | None:
-    """Return four bytes for each chain, all 0 if it is empty. None: the file's layout is not the known one.
+    """Return four bytes for each chain, all 0 if it is empty; None if the file has an unknown layout.
 
     This reads the file, not an open transaction. The result holds only while all chains are locked.
     """

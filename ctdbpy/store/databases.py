@@ -36,7 +36,7 @@ HASH_SIZE: Final = 100001
 #: Deleted records kept for reuse in each chain: upstream's tunable DatabaseMaxDead.
 MAX_DEAD: Final = 5
 
-# errno of an OpenError if the file is no TDB, or one with another version or hash function.
+# errno of an OpenError if the file is not a TDB, or has another version or hash function.
 _BAD_CONTENT: Final = (0, errno.EIO, errno.EINVAL)
 
 _HEALTH_NAME: Final = "persistent_health.tdb"
@@ -72,7 +72,7 @@ class DatabaseKind(Enum):
     REPLICATED = "replicated"
 
 
-#: Bytes that an empty file needs for each hash chain: its start and its mutex.
+#: Bytes per hash chain in an empty file: its head offset and its mutex.
 _CHAIN_SIZE: Final = 44
 
 
@@ -107,7 +107,7 @@ def open_database(
     """Open a database's file. Create it if there is none.
 
     A volatile or replicated database is empty afterwards, because the daemon is the first to open its file.
-    now: the time for the new name of a damaged file.
+    now: the timestamp to use when renaming a corrupt file.
 
     Raises:
         CorruptDatabase: a persistent file is damaged. It has been renamed; the next call creates a new one.
@@ -151,8 +151,7 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, max_dead
     except journal.DamagedJournal as error:
         raise _put_aside(path, name, str(error), now) from error
     if path.exists():
-        # First without O_CREAT. With it, libtdb turns a file that it does not recognise
-        # into an empty database.
+        # No O_CREAT: with it, libtdb overwrites a file that it does not recognise.
         try:
             tdb = Tdb.open(path, flags=flags, open_flags=os.O_RDWR, max_dead=max_dead)
         except OpenError as error:

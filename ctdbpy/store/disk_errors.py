@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds out whether a full or read-only file system is behind an error. libtdb seldom says so."""
+"""Diagnoses full and read-only file systems, which libtdb's errors seldom mention."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.errors import NO_SPACE, READ_ONLY, StoreError
 
-#: During a transaction, the whole database may need its space a second time.
+#: A transaction may need twice the size of the database.
 _COPIES: Final = 2
 _MIB: Final = 1 << 20
 
@@ -34,17 +34,16 @@ def explained(error: Exception, path: str) -> str:
 
 
 def need_room(path: str, size: int) -> None:
-    """Raise StoreError if the file system has no room for a file of this size.
+    """Raise StoreError if the file system has no space for a file of this size.
 
-    libtdb maps a new file into memory before the disk has room for it. A write to that memory
-    then kills the process.
+    libtdb maps a new file before its blocks are allocated. On a full disk, a write then raises SIGBUS.
     """
     folder = os.path.dirname(path) or "."
     try:
         found = os.statvfs(folder)
         has = os.stat(path).st_blocks * 512 if os.path.exists(path) else 0
     except OSError:
-        # libtdb meets the same error and reports it.
+        # libtdb will hit the same error and report it.
         return
     free = found.f_bfree * found.f_frsize
     if free < size - has:
@@ -53,7 +52,7 @@ def need_room(path: str, size: int) -> None:
 
 
 def sync_path(path: str | os.PathLike[str]) -> None:
-    """Write a file or directory to its disk. Raises OSError."""
+    """fsync a file or directory. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

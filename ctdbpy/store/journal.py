@@ -2,12 +2,12 @@
 """A write-ahead journal for the backups of persistent handles: one sync for a commit, not libtdb's eight.
 
 While `.NAME.journal` exists, the TDB file beside it is written without syncs, and a power loss may tear it.
-The journal alone can rebuild it. It is a row of frames, each with a u32 length and a u32 CRC-32:
+The journal alone can rebuild it. It is a sequence of frames, each with a u32 length and a u32 CRC-32:
 
     the first    all bytes of the TDB file
     the others   the rec_buffer of a commit
 
-Every other change of the file is preceded by `checkpoint`. libtdb's locks order the writers of both files.
+Any other change of the file needs a `checkpoint` first. libtdb's locks serialize the writers of both files.
 
 Source: docs/decisions/030.
 """
@@ -28,9 +28,9 @@ from ctdbpy.store.tdb import NOSYNC, Tdb
 
 _HEAD: Final = struct.Struct("=II")
 _DB_ID: Final = struct.Struct("=I")
-#: A journal starts again when its commits take this much more room than the TDB file.
+#: The journal is rewritten when its commits exceed the size of the TDB file by this much.
 SLACK_BYTES: Final = 1 << 20
-#: A larger file has no journal, because commits wait while it is copied. It holds some 100,000 handles.
+#: Larger files (above about 100,000 handles) get no journal, because commits wait while the file is copied.
 FILE_BYTES_MAX: Final = 128 << 20
 
 
@@ -45,7 +45,7 @@ def path_of(path: str) -> str:
 
 
 def commit(tdb: Tdb, buffer: bytes, db_id: int) -> int:
-    """As `bulk.update_records` with `prunes`. The commit is on disk before any reader sees it."""
+    """Store a rec_buffer and delete its empty records. The commit is on disk before any reader sees it."""
     if tdb.is_in_memory or tdb.map_size > FILE_BYTES_MAX:
         return bulk.update_records(tdb, buffer, db_id=db_id, prunes=True, prepare=lambda: checkpoint(tdb))
     tdb.set_syncs(False)
@@ -54,7 +54,7 @@ def commit(tdb: Tdb, buffer: bytes, db_id: int) -> int:
             tdb, buffer, db_id=db_id, prunes=True, prepare=lambda: _append(tdb, buffer)
         )
     except StoreError:
-        # No later commit may come behind a torn frame, or behind one that libtdb has not stored.
+        # Later commits must not be appended after a torn frame, or one that libtdb has not stored.
         with suppress(StoreError), tdb.transaction():
             checkpoint(tdb)
         raise
@@ -76,14 +76,14 @@ def replay(path: str) -> None:
     if not os.path.exists(journal):
         return
     with _writing(path):
-        if os.path.exists(path):  # It may have been deleted or put aside.
+        if os.path.exists(path):  # It may have been deleted or renamed.
             with open(journal, "rb") as file:
                 _rebuild(path, *_frames(file.read()))
         _remove(journal)
 
 
 def _rebuild(path: str, image: bytes, *buffers: bytes) -> None:
-    """In place, because the disk may be full. If this is interrupted, the next start repeats it."""
+    """Rebuild the file in place, because the disk may be full. If interrupted, the next start retries."""
     with open(path, "r+b") as file:
         file.write(image)
         file.truncate()
@@ -97,7 +97,7 @@ def _rebuild(path: str, image: bytes, *buffers: bytes) -> None:
 
 
 def _append(tdb: Tdb, buffer: bytes) -> None:
-    """Runs within the commit's transaction, whose changes are not in the file yet."""
+    """Append a commit to the journal. Runs inside its transaction, before the TDB file changes."""
     journal = path_of(tdb.path)
     with _writing(journal):
         with suppress(FileNotFoundError), open(journal, "r+b") as file:
@@ -106,7 +106,7 @@ def _append(tdb: Tdb, buffer: bytes) -> None:
                 file.flush()
                 os.fdatasync(file)
                 return
-        # Read by libtdb's descriptor: closing a second one would release this process's locks.
+        # Read through libtdb's descriptor: closing a second one would release this process's locks.
         image = os.pread(tdb.fileno(), os.fstat(tdb.fileno()).st_size, 0)
         _replace(journal, _frame(image) + _frame(buffer))
 
@@ -116,7 +116,7 @@ def _frame(data: bytes) -> bytes:
 
 
 def _frames(content: bytes) -> list[bytes]:
-    """The frames without a torn last one, which was never acknowledged. Raises DamagedJournal."""
+    """Parse the frames, dropping a torn last one, which was never acknowledged. Raises DamagedJournal."""
     frames, at = [], 0
     while at + _HEAD.size <= len(content):
         length, checksum = _HEAD.unpack_from(content, at)

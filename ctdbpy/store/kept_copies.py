@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Kept copies: TDB files of persistent databases that were damaged, or lost against another copy.
+"""Kept copies: saved TDB files of persistent databases that were corrupt, or replaced in a recovery.
 
-They lie beside the databases as `NAME.PNN.REASON.TIME`. Neither this daemon nor ctdbd attaches a file with
-such a name. Dismissing one appends `.dismissed` to it.
+They are in the database directory, as `NAME.PNN.REASON.TIME`. Neither this daemon nor ctdbd attaches such a
+file. When an administrator dismisses one, it gets the suffix `.dismissed`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def keep_file(tdb: Tdb, stem: str) -> str:
     """
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
     with _new_file(tdb, stem) as (draft, path), open(os.open(draft, flags, 0o600), "wb") as file:
-        # Read by libtdb's descriptor: closing a second one would release this process's locks.
+        # Read through libtdb's descriptor: closing a second one would release this process's locks.
         while chunk := os.pread(tdb.fileno(), _CHUNK, file.tell()):
             file.write(chunk)
     return path
@@ -52,7 +52,7 @@ def keep_records(tdb: Tdb, stem: str, buffer: bytes, db_id: int) -> str:
 
 
 def database_of(path: str | os.PathLike[str]) -> str:
-    """The name of the database of which this is a kept copy, "" if the file is not named like one."""
+    """The database name in the file name of a kept copy; "" for any other file."""
     found = _NAME.fullmatch(os.path.basename(path))
     return found[1] if found else ""
 
@@ -63,7 +63,7 @@ def kept_copies(directory: Path) -> list[Path]:
 
 
 def dismiss(directory: Path, name: str) -> None:
-    """Dismiss the kept copies of a database; "": of all. Raises OSError."""
+    """Dismiss the kept copies of a database, or of all databases if `name` is empty. Raises OSError."""
     for path in kept_copies(directory):
         if name in ("", database_of(path)):
             path.rename(f"{path}{_DISMISSED}")
@@ -72,7 +72,7 @@ def dismiss(directory: Path, name: str) -> None:
 
 @contextmanager
 def _new_file(tdb: Tdb, stem: str) -> Iterator[tuple[str, str]]:
-    """A draft to write, and the name that it gets when it is on disk."""
+    """Yield a temporary path and the final path. Afterwards, sync the file and rename it."""
     directory = os.path.dirname(os.path.abspath(tdb.path))
     path = f"{directory}/{stem}.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z"
     draft = f"{directory}/.{stem}.part"

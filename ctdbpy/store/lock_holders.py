@@ -20,7 +20,7 @@ from ctdbpy.store.chains import HEADER_BYTES, mutex_bytes
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 
-#: Most processes in one report.
+#: Maximum number of processes in one report.
 HOLDERS_MAX: Final = 64
 
 _WORD_BYTES: Final = 4
@@ -51,12 +51,12 @@ def find_holders(tdb: Tdb, waiter_pid: int) -> LockHolders:
 
 
 def _mutex_owners(tdb: Tdb) -> tuple[list[int], bool]:
-    """The threads that have the mutex of the file or of a chain, and whether the file is being locked."""
+    """The threads that hold the allrecord mutex or a chain mutex, and whether the file is being locked."""
     size = mutex_bytes(tdb)
     if not size or not _MUTEX_BYTES:
         return [], False
     area = memoryview(os.pread(tdb.fileno(), size, 0))[HEADER_BYTES:]
-    # After the flag and its padding comes the mutex of the list of free areas, then those of the chains.
+    # After the flag and its padding comes the free list's mutex, then those of the chains.
     first = 2 * _MUTEX_BYTES + struct.calcsize("@l")
     end = first + tdb.hash_size * _MUTEX_BYTES
     if not 0 <= len(area) - end < mmap.PAGESIZE:

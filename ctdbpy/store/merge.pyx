@@ -7,8 +7,7 @@ arrive in this order, too, because a file is read chain by chain. So the records
 together in memory, both when copies are added and when the result is stored. With ten records to a chain,
 this is four times as fast as any other order.
 
-The newest copy is the one with the highest rsn. Among copies with the same rsn, it is that of the node which
-the copy names as dmaster.
+The copy with the highest rsn is the newest. On a tie, the dmaster's own copy wins.
 
 Source: docs/reference 7.10.
 """
@@ -115,7 +114,7 @@ cdef bint _put(
     if datalen < HEADER_BYTES or keylen == 0:
         return True
     if table.heads == NULL:
-        # Not before the first record: a recovery has a table for each database, and many stay empty.
+        # Allocated lazily: a recovery has a table for each database, and many stay empty.
         table.heads = <Record **>calloc(table.chains, sizeof(Record *))
         if table.heads == NULL:
             return False
@@ -173,7 +172,7 @@ cdef int _take_own(tdb_context *ctx, TDB_DATA key, TDB_DATA data, void *private)
 
 
 cdef class Merge:
-    """Merges copies: add those of all nodes, then take out the merged records."""
+    """Merges copies: `add` those of all nodes, then read the result with `next_buffer`."""
 
     cdef Table table
     cdef uint32_t db_id

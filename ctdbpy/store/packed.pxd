@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# A growing block of bytes that callbacks of libtdb fill without the GIL and without C++ exceptions.
+# A growable buffer that libtdb callbacks can fill without the GIL and without C++ exceptions.
 
 from libc.stdint cimport uint32_t
 from libc.stdlib cimport free, realloc
@@ -10,8 +10,7 @@ cdef struct Packed:
     size_t size
     size_t room
 
-# Make room for `more` bytes; False if memory runs out. The block doubles in size each time, so that its
-# content is rarely copied.
+# Reserve space for `more` bytes, doubling the capacity as needed; False if memory runs out.
 cdef inline bint reserve(Packed *packed, size_t more) noexcept nogil:
     cdef size_t room
     cdef void *base
@@ -27,7 +26,7 @@ cdef inline bint reserve(Packed *packed, size_t more) noexcept nogil:
     packed.room = room
     return True
 
-# Append bytes. `reserve` must have made room for them, also for `put32`.
+# Append bytes. Call `reserve` first, also for `put32`.
 cdef inline void put(Packed *packed, const void *what, size_t size) noexcept nogil:
     if size:
         memcpy(packed.base + packed.size, what, size)

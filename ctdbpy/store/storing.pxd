@@ -19,9 +19,8 @@ cdef enum RecordFlag:
 cdef struct Storing:
     # False: delete the record instead.
     cbool is_kept
-    # The rsn grows by one.
     cbool is_new
-    # The record is empty, so vacuuming has to look at it soon.
+    # The record is empty, and goes into the delete queue.
     cbool is_for_vacuum
 
 
@@ -29,7 +28,7 @@ cdef inline Storing storing(uint32_t flags, uint32_t dmaster, uint32_t lmaster, 
                             cbool is_empty) noexcept nogil:
     # Empty records would pile up. They are kept only on their lmaster, on their dmaster, or once they have had
     # data, because another node may still have an old copy. The lmaster deletes an empty record that vacuuming
-    # has brought back to it. lmaster: only looked at if the record is empty.
+    # has migrated back to it. `lmaster` is used only if the record is empty.
     cdef Storing how
     how.is_kept = True
     how.is_new = how.is_for_vacuum = False

@@ -8,7 +8,7 @@ ctypedef int (*Operation)(tdb_context *) noexcept nogil
 cdef class Tdb:
     cdef tdb_context *ctx          # NULL once closed
     cdef readonly str path         # "" for an in-memory TDB
-    cdef readonly int open_flags   # libtdb's flags as asked for
+    cdef readonly int open_flags   # libtdb's flags as requested
     cdef void *log                 # libtdb's messages since the last call through this class
     cdef readonly tuple identity   # (device, inode) of the file; None in memory
     cdef list locked_keys          # chain locks taken by methods of this class, not by the engine

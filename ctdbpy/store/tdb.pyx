@@ -2,8 +2,8 @@
 """TDB files through libtdb: open, records, chain locks, transactions, sequence numbers.
 
 A handle belongs to one thread, and libtdb opens a file only once per process. The process must not open the
-file in another way, because closing that drops libtdb's locks. So backups are made by another process. Calls
-that may wait for other processes let other Python threads run.
+file in any other way, because closing that descriptor drops libtdb's fcntl locks. So backups are made by
+another process. Calls that may block release the GIL.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ cdef str _errno_text(int number):
 
 
 class OpenError(StoreError):
-    """A TDB file cannot be opened. errno: the reason; 0, EINVAL or EIO if its content is no valid TDB."""
+    """A TDB file cannot be opened. `errno` is 0, EINVAL or EIO if its content is not a valid TDB."""
 
     def __init__(self, message, number):
         super().__init__(message)
@@ -122,7 +122,7 @@ cdef int _check(tdb_context *ctx) noexcept nogil:
 # The garbage collector must not clear the attributes, because `__dealloc__` needs them.
 @cython.no_gc_clear
 cdef class Tdb:
-    """An open TDB file, or one in memory. Made by `Tdb.open` and `Tdb.in_memory`; a context manager that closes."""
+    """An open TDB, created by `Tdb.open` or `Tdb.in_memory`. As a context manager it closes on exit."""
 
     def __cinit__(self):
         self.ctx = NULL
@@ -177,7 +177,7 @@ cdef class Tdb:
             failed = errno
         if self.ctx == NULL:
             complaint = self.complaint()
-            reason = _errno_text(failed) if failed else "not a sound TDB file"
+            reason = _errno_text(failed) if failed else "not a valid TDB file"
             raise OpenError(
                 f"cannot open {self.path!r}: {reason}{'; libtdb: ' + complaint if complaint else ''}", failed
             )
@@ -257,7 +257,7 @@ cdef class Tdb:
             free(value.dptr)
 
     def read_header(self, bytes key not None):
-        """(rsn, dmaster, flags, data size) of a record, read in place; None when absent or shorter than a header."""
+        """(rsn, dmaster, flags, data size) of a record; None if it is absent or shorter than a header."""
         cdef tdb_context *ctx = self.handle()
         cdef TDB_DATA k = _data(key)
         cdef _Header header
@@ -432,7 +432,7 @@ cdef class Tdb:
     # -- transactions -------------------------------------------------------------------
 
     def transaction(self, *, bint frozen=False):
-        """Context manager: commits at the end, cancels if an exception passes. See `transaction_start`."""
+        """Context manager that commits on success and cancels on an exception. See `transaction_start`."""
         return Transaction(self, frozen)
 
     def transaction_start(self, *, bint frozen=False):
@@ -447,17 +447,14 @@ cdef class Tdb:
         self.run(libtdb.tdb_transaction_prepare_commit, "prepare the transaction on")
 
     def transaction_commit(self, *, bint frozen=False):
-        """Commit the transaction, to disk unless the file has NOSYNC.
-
-        Raises StoreError after cancelling it.
-        """
+        """Commit, and sync unless the file has NOSYNC. On failure, cancel and raise StoreError."""
         self.run(libtdb.tdb_transaction_commit, "commit the transaction on", frozen)
 
     def transaction_cancel(self, *, bint frozen=False):
         """Drop the transaction's changes. Raises StoreError when there is none."""
         self.run(libtdb.tdb_transaction_cancel, "cancel the transaction on", frozen)
 
-    # -- numbers -------------------------------------------------------------------------
+    # -- settings and counters -----------------------------------------------------------
 
     @property
     def seqnum(self):
@@ -465,7 +462,7 @@ cdef class Tdb:
         return libtdb.tdb_get_seqnum(self.handle())
 
     def set_max_dead(self, int number):
-        """This handle leaves so many deleted records in each chain, to use their room there again."""
+        """Set how many dead records this handle keeps in each chain for reuse."""
         libtdb.tdb_set_max_dead(self.handle(), number)
 
     def set_syncs(self, bint syncs):
@@ -486,7 +483,7 @@ cdef class Tdb:
 
     @property
     def flags(self):
-        """libtdb's flags as they are now: what another process must open the file with."""
+        """libtdb's current flags, with which other processes must open the file."""
         return libtdb.tdb_get_flags(self.handle())
 
     @property
@@ -500,14 +497,14 @@ cdef class Tdb:
         return libtdb.tdb_map_size(self.handle())
 
     def freelist_size(self):
-        """Number of free areas in the file, after neighbours were made one. Waits for the free list's lock."""
+        """Length of the free list, after merging adjacent entries. Waits for the free list's lock."""
         cdef tdb_context *ctx = self.handle()
         cdef int size
         with nogil:
             clear_errno()
             size = libtdb.tdb_freelist_size(ctx)
         if size < 0:
-            raise self.failure("count the free areas of")
+            raise self.failure("read the free list of")
         return size
 
     # -- the whole file --------------------------------------------------------------------
@@ -521,7 +518,7 @@ cdef class Tdb:
         self.run(libtdb.tdb_wipe_all, "wipe")
 
     def repack(self):
-        """Rewrite the file without free areas, in one transaction. Raises StoreError."""
+        """Compact the file, in one transaction. Raises StoreError."""
         self.run(libtdb.tdb_repack, "repack")
 
     # -- private ----------------------------------------------------------------------------
@@ -577,7 +574,7 @@ cdef class Tdb:
 
 
 def jenkins_hash(bytes key not None):
-    """libtdb's Jenkins hash: the db_id, for a database's name with its NUL; selects the lmaster of a key."""
+    """libtdb's Jenkins hash. It maps a NUL-terminated database name to its db_id, a key to its lmaster."""
     cdef TDB_DATA data = _data(key)
     return libtdb.tdb_jenkins_hash(&data)
 

@@ -24,7 +24,7 @@ cdef extern from *:
         char text[640];
     };
 
-    // Keeps libtdb's messages up to the level of warnings. The first one is the innermost and says most.
+    // Collects libtdb's errors and warnings. The first message is the most specific.
     static void ctdbpy_log_message(struct tdb_context *tdb, enum tdb_debug_level level, const char *format, ...)
     {
         struct ctdbpy_log *log = (struct ctdbpy_log *)tdb_get_logging_private(tdb);

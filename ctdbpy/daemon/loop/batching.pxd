@@ -6,7 +6,7 @@ from libcpp cimport bool as cbool
 cdef class Batching:
     cdef readonly cbool is_wanted
     cdef cbool is_set
-    # The thread's own scheduling policy; -1 if it has no precedence that it could give up.
+    # The thread's normal scheduling policy; -1 if it has no raised priority, which disables batching.
     cdef int policy
     cdef uint64_t window_us, events
     # Events a second when batching began.

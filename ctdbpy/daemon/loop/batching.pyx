@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""In dense traffic, the daemon lets the running program finish its turn, and then finds many packets at once.
+"""Under heavy traffic the daemon uses SCHED_BATCH, so that it handles many packets per wakeup.
 
-A daemon with a negative nice value takes the processor from a client for each packet that the client sends.
-Under SCHED_BATCH it keeps its share of the processor, but waking up no longer interrupts anybody. Beside a
-program that never sleeps, each packet would then wait for milliseconds. So batching ends, and rests for a
-while, as soon as the traffic drops.
+A daemon with a negative nice value preempts a client for each packet that the client sends. Under SCHED_BATCH
+it keeps its CPU share, but does not preempt on wakeup. Next to a CPU-bound process, each packet would then
+wait for milliseconds. So batching stops, with a backoff, as soon as the packet rate drops.
 """
 
 import os
@@ -22,9 +21,9 @@ cdef extern from "<sched.h>" nogil:
 
 cdef enum:
     WINDOW_US = 20000
-    # Traffic is dense from this many events a second.
+    # Batching starts at this many events per second.
     DENSE = 1000
-    # Each drop of the traffic doubles the rest up to this length. Each good window halves it.
+    # Each drop in the rate doubles the backoff, up to this limit. Each good window halves it.
     REST_MAX_US = 2000000
 
 
@@ -59,7 +58,7 @@ cdef class Batching:
             self.rests_until_us = now_us + self.rest_us
 
     cdef void apply(self, cbool batches) noexcept nogil:
-        """Set the policy. Switch it off before starting a child, which would inherit it."""
+        """Set the policy. Disable batching before starting a child, which would inherit it."""
         cdef sched_param none
         if batches == self.is_set or self.policy < 0:
             return

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""The wait loop: moves bytes between sockets and the record engine without Python.
+"""The epoll loop that moves bytes between sockets and the record engine, without Python.
 
 asyncio's selector calls `Poller.wait`, which handles records and messages with the GIL released. It returns
 when asyncio's own descriptors are ready (their epoll is nested in the poller's), when the engine has upcalls,
-or when the time is up. One read brings many packets, and each connection gets one write per turn.
+or on timeout. One read brings many packets, and each connection gets one write per turn (loop iteration).
 
-The bytes of secure links pass through TLS on their way between the kernel and the engine.
+TLS links are encrypted and decrypted here, between the kernel and the engine.
 """
 
 from libc.errno cimport EAGAIN, EINTR, ENOSYS, errno
@@ -48,7 +48,7 @@ cdef enum:
     UPCALL_BEHIND = 100
     UPCALL_DRAINED = 101
     BEHIND_AT = 8 << 20
-    # At this level the producers of the data go on, before everything has been sent.
+    # Producers resume at this level, before the buffer is empty.
     DRAINED_AT = 4 << 20
     EVENTS_A_TURN = 128
     READ_BYTES = 65536
@@ -56,26 +56,26 @@ cdef enum:
     # The largest record of TLS, and how many bytes are encrypted before they are sent.
     RECORD_BYTES = 16384
     SEAL_BYTES = 131072
-    # If a peek returns this much, the data is part of a stream, and is then read the normal way.
+    # A peek that returns this much indicates bulk data, which is read normally.
     PEEK_BYTES = 4096
-    # After this many turns with a single packet, events do not come in batches.
+    # After this many consecutive turns with a single event, assume that traffic is not batched.
     LONELY_TURNS = 8
-    # After this many, assume that the sender waits for each answer (see `read`, and docs/decisions/012).
-    # Independent clients seldom have so long a series, and gain nothing by a peek.
+    # After this many, assume that the sender waits for each reply (see `read`, and docs/decisions/012).
+    # Independent clients seldom produce such a run, and gain nothing from a peek.
     PEEK_TURNS = 64
-    # A link carries data one way, so the kernel acknowledges each small packet by one of its own. Without
-    # TCP_QUICKACK it is every other one. The kernel forgets that in each pause: say it again every so many turns.
+    # A link carries data one way, so each small packet costs a separate ACK. Clearing TCP_QUICKACK halves
+    # that. The kernel sets the option again after each pause, so it is cleared once in this many turns.
     SLOW_ACK_TURNS = 17
-    # After this long without traffic, spinning would only waste processor time.
+    # After this long without traffic, spinning would only waste CPU time.
     SPIN_IDLE_US = 20000
-    # If sched_yield takes longer than this, another program needs the processor.
+    # If sched_yield takes longer than this, another process needs the CPU.
     YIELD_US = 50
     # An idle loop still turns this often, to show the guard that the daemon is alive.
     PROGRESS_US = 200000
-    # If spinning has not paid off, sleep at once this many times before the next try.
+    # If spinning has not paid off, skip it for this many waits.
     SPIN_REST = 1000
-    # Waits of at least this length are ended by the timer. It can stay set for thousands of waits. If the
-    # wait itself had a time limit, the kernel would set its clock before each sleep and again after it.
+    # Waits of at least this length use the timerfd, which can stay armed for thousands of waits. With an
+    # epoll timeout, the kernel would reprogram its timer before and after each sleep.
     TIMER_FROM_US = 1000
 
 cdef uint64_t INNER = 0xFFFFFFFFFFFFFFFF
@@ -105,24 +105,24 @@ cdef class Poller:
     # The page shared with the guard; NULL without one.
     cdef LeasePage *page
     cdef object page_owner
-    # If a lease is needed, `granted_us` is its end until the guard has written one.
+    # Until the guard has written the first lease, it is assumed to last until `grace_until_us`.
     cdef cbool wants_lease
     cdef int64_t granted_us
     cdef uint32_t spin_us
     cdef int spin_score
     cdef int spin_rest
     cdef vector[int] behind
-    # Turns in a row that had only one connection to read, and no stream; counts up to PEEK_TURNS.
+    # Consecutive turns with one readable connection and no bulk data; counts up to PEEK_TURNS.
     cdef int lonely_turns
     # A connection with data that was peeked at and handled in this turn, and how many bytes of it still have
     # to be removed from the kernel's buffer.
     cdef Conn *peeked
     cdef size_t peeked_bytes
     cdef char taken[PEEK_BYTES]
-    # By slot: the TLS of a secure link, else NULL. Slots behind the end have none.
+    # By slot: the link's TLS state, or NULL. May be shorter than the table of slots.
     cdef vector[Tls *] secure
     cdef char sealed[READ_BYTES]
-    # Slots of links that end as soon as everything has been sent.
+    # Slots of links to close as soon as their buffers are flushed.
     cdef vector[int] finishing
     cdef epoll_event events[EVENTS_A_TURN]
 
@@ -204,7 +204,7 @@ cdef class Poller:
         return client_id
 
     def add_link(self, uint32_t link_id, uint32_t pnn, bint outgoing, int fd, TlsConnection tls=None):
-        """Take over the descriptor of one direction of the link to a node, and its TLS if it is secure.
+        """Take over the descriptor of one direction of the link to a node, and its TLS state if any.
 
         From now on, packets to the node go there.
         """
@@ -218,7 +218,7 @@ cdef class Poller:
         self.watch_conn(conn)
 
     def finish_link(self, uint32_t link_id):
-        """End one direction of a link once everything has been sent that waits there now."""
+        """Close one direction of a link after flushing its send buffer."""
         cdef Conn *conn = self.engine.link(link_id)
         if conn != NULL and not conn.closing:
             self.finishing.push_back(conn.slot)
@@ -234,7 +234,7 @@ cdef class Poller:
         return conn.out.size() if conn != NULL and not conn.closing else 0
 
     def await_drained(self, uint32_t client_id, int pnn):
-        """Have one upcall DRAINED made when few bytes wait for this client or node, or when it is gone."""
+        """Request the upcall DRAINED for when this client's or node's backlog is small, or it is gone."""
         cdef Conn *conn = self.reader(client_id, pnn)
         if conn == NULL:
             self.engine.upcall(UPCALL_DRAINED, client_id, 0, NULL, 0)
@@ -271,7 +271,7 @@ cdef class Poller:
             raise HostError(f"cannot watch descriptor {fd}: {strerror(errno).decode()}")
 
     def wait(self, double timeout_s):
-        """Serve until Python has something to do or the time is up; a negative timeout means no limit.
+        """Serve until Python has work or the timeout expires; a negative timeout means none.
 
         Returns (inner descriptor ready, engine has upcalls).
         """
@@ -395,7 +395,7 @@ cdef class Poller:
         return n
 
     cdef cbool ring_at(self, uint64_t due_us) noexcept nogil:
-        """Have the timer fire at `due_us`. If it fires earlier, the caller has to ask again then."""
+        """Arm the timer for `due_us`. If it is armed for an earlier time, call again after it fires."""
         cdef itimerspec when
         if self.rings_us != 0 and self.rings_us <= due_us:
             return True
@@ -408,7 +408,7 @@ cdef class Poller:
         return True
 
     cdef int spin(self, uint64_t start_us, int64_t timeout_us) noexcept nogil:
-        """Poll without sleeping. Returns 0 if no event came, or if another program needs the processor."""
+        """Poll without sleeping. Returns 0 if no event came, or if another process needs the CPU."""
         cdef uint64_t at_us, looked_us = start_us, until_us = start_us + self.spin_us
         cdef int n
         if timeout_us > 0 and start_us + <uint64_t>timeout_us < until_us:
@@ -479,7 +479,7 @@ cdef class Poller:
         for i in range(READS_A_TURN):
             room = conn.inbound.reserve(READ_BYTES) if tls == NULL else self.sealed
             if room == NULL:
-                self.engine.end(conn, b"out of memory for what it sends")
+                self.engine.end(conn, b"out of memory for its receive buffer")
                 return
             if peeks:
                 got = recv(conn.fd, room, PEEK_BYTES, MSG_DONTWAIT | MSG_PEEK)
@@ -490,9 +490,9 @@ cdef class Poller:
                     self.engine.end(conn, strerror(errno))
                 return
             if got == 0:
-                # The other end of a secure link says that it closes it (`drop`). Otherwise its last packets may
-                # be missing, and no other connection may continue it.
-                self.engine.end(conn, b"closed by the other side" if tls == NULL else b"broke off (daemon killed?)")
+                # EOF without close_notify may have truncated the last packets, so the link must not switch to
+                # a replacement connection.
+                self.engine.end(conn, b"closed by the other side" if tls == NULL else b"unexpected EOF (daemon killed?)")
                 return
             if conn.kind == CONN_LINK_OUT and tls == NULL:
                 self.engine.end(conn, b"data on the outgoing side of a link")
@@ -508,19 +508,19 @@ cdef class Poller:
                 self.engine.received(conn, <size_t>got)
             else:
                 self.unseal(conn, tls, <size_t>got)
-            # Python is slow to handle controls: take no more of them in one turn than one read brings.
+            # Controls are slow in Python, so stop after one read that contains any.
             if conn.closing or got < READ_BYTES or not self.engine.upcalls.empty():
                 return
 
     cdef void unseal(self, Conn *conn, Tls *tls, size_t n) noexcept nogil:
-        """Decrypt n bytes that were received, and handle the packets in them. Nothing complete is left over."""
+        """Decrypt n received bytes, and handle all complete packets in them."""
         cdef ssize_t got
         cdef char *room
         tls_give(tls, self.sealed, n)
         while True:
             room = conn.inbound.reserve(RECORD_BYTES)
             if room == NULL:
-                self.engine.end(conn, b"out of memory for what it sends")
+                self.engine.end(conn, b"out of memory for its receive buffer")
                 return
             got = tls_open(tls, room, RECORD_BYTES)
             if got <= 0:
@@ -531,9 +531,9 @@ cdef class Poller:
             return
         self.engine.received(conn, 0)
         if got != TLS_NEEDS_MORE:
-            self.engine.end(conn, b"closed by the other side" if got == TLS_CLOSED else b"its bytes are not genuine")
+            self.engine.end(conn, b"closed by the other side" if got == TLS_CLOSED else b"TLS record failed authentication")
         elif tls_unsent(tls, &room) and not conn.dirty:
-            # The answer to a new key of the other side.
+            # Send the response to the peer's key update.
             conn.dirty = True
             self.engine.dirty.push_back(conn.slot)
 
@@ -541,11 +541,11 @@ cdef class Poller:
         """Remove data from the kernel's buffer that was peeked at and has been handled."""
         if recv(self.peeked.fd, self.taken, self.peeked_bytes, MSG_DONTWAIT) != <ssize_t>self.peeked_bytes:
             # Otherwise the same data would be handled again.
-            self.engine.end(self.peeked, b"what it has sent cannot be taken")
+            self.engine.end(self.peeked, b"cannot consume peeked data")
         self.peeked = NULL
 
     cdef void write(self, Conn *conn) noexcept nogil:
-        """Send what waits, until the kernel takes no more."""
+        """Write the send buffer until it is empty or the socket would block."""
         cdef Tls *tls = self.tls_of(conn)
         cdef char *data
         cdef size_t n
@@ -560,7 +560,7 @@ cdef class Poller:
                 if n == 0 and conn.out.size() > 0:
                     n = min(conn.out.size(), <size_t>SEAL_BYTES)
                     if not tls_seal(tls, conn.out.data(), n):
-                        self.engine.end(conn, b"what is sent to it cannot be encrypted")
+                        self.engine.end(conn, b"TLS encryption failed")
                         return
                     conn.out.consume(n)
                     n = tls_unsent(tls, &data)
@@ -580,7 +580,7 @@ cdef class Poller:
             epoll_ctl(self.epfd, EPOLL_CTL_MOD, conn.fd, &event)
 
     cdef ssize_t offer(self, Conn *conn, const char *data, size_t n) noexcept nogil:
-        """Offer bytes to the kernel. Returns how many it took, -1 if it takes none now."""
+        """Send without blocking. Returns the number of bytes sent, or -1."""
         cdef ssize_t put
         while True:
             put = send(conn.fd, data, n, MSG_DONTWAIT | MSG_NOSIGNAL)
@@ -591,7 +591,7 @@ cdef class Poller:
         return put
 
     cdef void drop(self, Conn *conn) noexcept nogil:
-        """Close a connection's descriptor. The other end of a secure one is told, if nothing waits before that."""
+        """Close a connection's descriptor. With TLS, send close_notify first, unless data is unsent."""
         cdef Tls *tls = self.tls_of(conn)
         cdef char *data
         cdef size_t n
@@ -634,7 +634,7 @@ cdef class Poller:
         self.engine.release()
 
     cdef void look_at_finishing(self) noexcept nogil:
-        """End links whose last bytes have been sent. Runs before slots are freed, so each slot is still the same."""
+        """Close finishing links that are flushed. Must run before their slots can be freed and reused."""
         cdef size_t i = 0
         cdef Conn *conn
         cdef Tls *tls
@@ -646,7 +646,7 @@ cdef class Poller:
                 tls_close(tls)
                 self.write(conn)
             if conn.out.size() == 0 and (tls == NULL or tls_unsent(tls, &data) == 0):
-                self.engine.end(conn, b"another connection goes on")
+                self.engine.end(conn, b"replaced by a new connection")
             if conn.closing or conn.kind == CONN_FREE:
                 self.finishing[i] = self.finishing.back()
                 self.finishing.pop_back()

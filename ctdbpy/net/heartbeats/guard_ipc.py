@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Messages between the daemon and its guard over their socket: frames of a length and that many bytes.
+"""Length-prefixed messages between the daemon and its guard, the process that exchanges heartbeats.
 
-The daemon's orders begin with their kind. Each order replaces the one of the same kind before it. The
-guard's frames are notices (`ctdbpy.net.heartbeats.notices`), heartbeats to be sent by node links, or, before its loop
-begins, lines for the log.
+The daemon sends commands. Each begins with its kind, and replaces the previous one of that kind. The guard
+sends notices (see `notices`), heartbeats to tunnel through node links, and, during startup, log lines.
 """
 
 from __future__ import annotations
@@ -37,18 +36,18 @@ PEERS, GUARDED, LIMITS, TELL, CARRIED, KEYS, FAR = 1, 2, 3, 4, 5, 6, 7
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """The first thing that a guard is told."""
+    """The daemon's first message to a guard."""
 
     pnn: int
     port: int
     realtime: bool
-    #: The daemon can send heartbeats by the node links. Release 0.1 cannot.
+    #: The daemon can tunnel heartbeats through node links. Release 0.1 cannot.
     carries: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """A heartbeat that travels by a node's link. pnn: the node at the other end."""
+    """A heartbeat that is sent over the TCP link instead of UDP. pnn: the node at the other end."""
 
     pnn: int
     data: bytes
@@ -56,7 +55,7 @@ class Carried:
 
 @dataclass(frozen=True, slots=True)
 class Words:
-    """A line for the log. done: what it reports has worked."""
+    """A line for the daemon's log, about a startup step that succeeded or failed."""
 
     done: bool
     text: str
@@ -75,23 +74,23 @@ def unpack_hello(data: bytes) -> Hello:
 
 
 def pack_peers(addresses: Iterable[tuple[int, str]]) -> bytes:
-    """Order: exchange heartbeats with these nodes at these addresses, and with no others."""
+    """Command: exchange heartbeats with exactly these nodes, at these addresses."""
     peers = b"".join(_peer(pnn, address) for pnn, address in addresses)
     return _frame(_LENGTH.pack(PEERS) + peers)
 
 
 def pack_guarded(pnns: Iterable[int]) -> bytes:
-    """Order: an earlier guard has heard these nodes."""
+    """Command: these nodes have guards, because a previous guard received their heartbeats."""
     return _frame(_LENGTH.pack(GUARDED) + b"".join(_LENGTH.pack(pnn) for pnn in pnns))
 
 
 def pack_limits(interval_us: int, limit: int, stall_us: int, unguarded_us: int) -> bytes:
-    """Order: call `Heartbeats.set_limits`."""
+    """Command: call `Heartbeats.set_limits`."""
     return _frame(_LIMITS.pack(LIMITS, limit, interval_us, stall_us, unguarded_us))
 
 
 def pack_keys(keys: Iterable[ClusterKey], *, only_signed: bool) -> bytes:
-    """Order: call `Heartbeats.set_keys`. The guard gets only what it needs for heartbeats."""
+    """Command: call `Heartbeats.set_keys`. The guard gets only what it needs for heartbeats."""
     entries = b"".join(_KEY.pack(_number(key), key.derive(HEARTBEAT)) for key in keys)
     return _frame(_PAIR.pack(KEYS, only_signed) + entries)
 
@@ -99,18 +98,18 @@ def pack_keys(keys: Iterable[ClusterKey], *, only_signed: bool) -> bytes:
 def pack_tell(
     needed: int, leader: int, linked: Iterable[int], still: bool, generation: int, keeps: bool = False
 ) -> bytes:
-    """Order: call `Heartbeats.tell`."""
+    """Command: call `Heartbeats.tell`."""
     head = _TELL.pack(TELL, needed, leader, generation, still | keeps << 1)
     return _frame(head + b"".join(_LENGTH.pack(pnn) for pnn in linked))
 
 
 def pack_far(rows: Iterable[tuple[int, int, bool]]) -> bytes:
-    """Order: call `Heartbeats.set_far`."""
+    """Command: call `Heartbeats.set_far`."""
     return _frame(_LENGTH.pack(FAR) + b"".join(_LENGTH.pack(number) for row in rows for number in row))
 
 
 def pack_carried(carried: Carried) -> bytes:
-    """Order: take in a heartbeat that came by a node's link."""
+    """Command: process a heartbeat that arrived over a node link."""
     return _frame(_PAIR.pack(CARRIED, carried.pnn) + carried.data)
 
 

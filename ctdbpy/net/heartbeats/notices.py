@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Notices: what heartbeats show, as 64 bytes each.
+"""Notices: the guard's 64-byte event reports about peers, heartbeats and the lease.
 
 The guard writes them without Python, the daemon decodes them.
 """
@@ -25,9 +25,9 @@ NOTICE: Final = struct.Struct("<BBBBIqq10I")
 #: States of a node, by their number in a notice. The names are the values of `core.inputs.PeerState`.
 SIGHTS: Final = ("unknown", "live", "still", "stalled", "gone", "silent")
 
-#: Why heartbeats are refused, by their number in a notice; the names are those of `core.inputs.Refused`.
+#: Why heartbeats are rejected, by their number in a notice. The core's inputs use the same names.
 REFUSALS: Final = ("", "unsigned", "foreign", "forged", "old", "strange")
-#: In place of a node's number: a sender that is not a node.
+#: Replaces the pnn for a sender that is not a node.
 STRANGERS: Final = 256
 
 _SEEN, _LEASE_LOST, _LEASE_HELD, _PAUSED, _BLOCKED, _SIGNATURES, _REFUSED = range(1, 8)
@@ -40,7 +40,7 @@ def decode(notice: bytes) -> Event:
     """Decode a notice.
 
     ("seen", pnn, state, text), ("lease_lost", text), ("lease_held",), ("paused", seconds),
-    ("blocked", pnn, True if the node's heartbeats arrive only by its link),
+    ("blocked", pnn, True if the node's heartbeats arrive only over its TCP link),
     ("signatures", pnn, True if the node signs its heartbeats), or
     ("refused", sender, one of REFUSALS, how many since the guard began). The sender is a node's number, or
     the address of a host that is not a node.
@@ -70,26 +70,28 @@ def _sight_text(sight: str, reason: int, heard_us: int, progress_us: int, more: 
             return "its link is new, and no heartbeat has come since"
         case "unknown" if reason == _ONE_WAY:
             return (
-                f"no heartbeat for {_s(heard_us)} ({limit}), and it has not heard those of this node: "
-                "keepalives alone watch it"
+                f"no heartbeat for {_s(heard_us)} ({limit}), and it has not received ours: "
+                "only keepalives monitor it"
             )
         case "unknown":
             return (
                 f"no heartbeat since its link came up {more[2] / 1000:.2f} s ago: it has no guard, or UDP is "
-                "blocked; keepalives alone watch it"
+                "blocked; only keepalives monitor it"
             )
         case "silent":
             return (
                 f"no heartbeat for {_s(heard_us)} ({limit}); its daemon's last progress {_s(progress_us)} ago"
             )
         case "stalled":
-            return f"its guard lives, its daemon has stalled (last progress seen {_s(progress_us)} ago)"
+            return (
+                f"its guard is alive, but its daemon has stalled (last progress seen {_s(progress_us)} ago)"
+            )
         case "gone":
-            return "its guard says that its daemon has ended"
+            return "its guard reports that its daemon has exited"
         case "still":
-            return "its heartbeats come, its databases are frozen"
+            return "its heartbeats arrive, its databases are frozen"
         case _:
-            return "its heartbeats come"
+            return "its heartbeats arrive"
 
 
 def _lost_text(reason: int, leader: int, first: int, second: int, named: list[tuple[int, int]]) -> str:
@@ -99,8 +101,8 @@ def _lost_text(reason: int, leader: int, first: int, second: int, named: list[tu
         return f"the daemon made no progress for {_s(first)}"
     who = ", ".join(f"node {pnn} {_confirmed(ms)}" for pnn, ms in named) or "no node is missing"
     if reason == _LEADER:
-        return f"its leader, node {leader}, does not confirm that it hears this node: {who}"
-    return f"{second} of the {first} nodes needed confirm that they hear this one: {who}"
+        return f"its leader, node {leader}, does not confirm our heartbeats: {who}"
+    return f"{second} of the {first} nodes needed confirm our heartbeats: {who}"
 
 
 def _confirmed(ms: int) -> str:

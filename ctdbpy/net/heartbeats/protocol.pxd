@@ -10,37 +10,36 @@ from ctdbpy.net.heartbeats.signing cimport Keyring, KeyEntry
 cdef enum:
     PEERS = 256
     RING = 64
-    # With its signature. A heartbeat for a node without keys ends before that.
+    # Includes the signature, which is omitted for nodes without keys.
     HEARTBEAT_BYTES = 80
-    # The longest one that is read. Later releases may append fields.
+    # Receive buffer size. Later releases may append fields.
     HEARTBEAT_BYTES_MAX = 512
     NOTICE_BYTES = 64
     NOTICES = 1024
 
 cdef struct Peer:
-    # -- what this node's daemon says about it
+    # -- set by this node's daemon
     cbool used
     cbool linked
-    # This node has declared it silent, and confirms nothing to it until it has a new link.
+    # This node has declared the peer silent, and confirms none of its heartbeats until the link is rebuilt.
     cbool counted_out
-    # It is at another site, and a slow round trip takes this long. Its confirmations count for no majority.
+    # Worst-case RTT if the peer is at another site, else 0. Remote peers do not count for the majority.
     int64_t extra_us
-    # Confirmations of its heartbeats give it no lease.
+    # This node grants the peer no lease.
     cbool is_unleased
-    # -- what its heartbeats say
-    # It has a guard: a heartbeat from it was heard, and no good-bye since.
+    # -- from the peer's heartbeats
+    # The peer has a guard: it has sent a heartbeat, and no goodbye since.
     cbool guarded
     cbool heard_on_link
-    # Its last heartbeat says that it hears this node. So it needs our heartbeats for its lease; the
-    # link alone does not count.
+    # The peer receives our heartbeats. Its lease then depends on them, and not just on the link.
     cbool hears_us
     cbool told_unheard
-    # It gets a heartbeat as soon as possible; is_owed_by_link: by its link, too.
+    # Send the peer a heartbeat as soon as possible; is_reply_due_by_link: over the TCP link, too.
     cbool is_owed
     cbool is_owed_by_link
-    # It has been asked for a confirmation since its last one.
+    # An urgent confirmation has been requested, and has not arrived yet.
     cbool is_asked
-    # What the daemon was last told about its datagrams: PORT_OPEN, PORT_BLOCKED, or 0 for nothing yet.
+    # UDP state last reported to the daemon: PORT_OPEN, PORT_BLOCKED, or 0 for none yet.
     uint8_t port
     uint8_t sight
     uint8_t flags
@@ -48,33 +47,33 @@ cdef struct Peer:
     uint32_t progress
     uint64_t boot
     uint64_t boot_before
-    # Boot id and sequence number of the last heartbeat from it, accepted or not.
+    # Boot id and sequence number of the peer's last heartbeat, accepted or not.
     uint64_t met
     uint32_t met_sequence
-    # Its heartbeats name a key, so it can read signed ones.
+    # The peer's heartbeats have a key id, so it can read signed ones.
     cbool has_key
-    # Its last accepted heartbeat was signed, and what the daemon was last told about that: TOLD_SIGNED,
-    # TOLD_UNSIGNED, or 0 for nothing yet.
+    # Whether the last accepted heartbeat was signed, and what was last reported to the daemon:
+    # REPORTED_SIGNED, REPORTED_UNSIGNED, or 0 for nothing yet.
     cbool is_signed
     uint8_t told_signed
     uint32_t datagram_sequence
-    # Time of its last datagram, and when the daemon was last told about `port`.
+    # Time of the peer's last datagram, and of the last report of `udp_state`.
     int64_t datagram_us
     int64_t port_us
-    # Time of the first heartbeat by its link after that datagram; before `datagram_us` if there is none.
+    # Time of the first tunneled heartbeat after that datagram; before `datagram_us` if there is none.
     int64_t carried_us
     int64_t heard_us
     int64_t progress_us
     int64_t linked_us
-    # -- what it has confirmed
+    # -- the peer's confirmations
     int64_t confirmed_us
     int64_t asked_us
     int64_t lease_us
-    # It is at another site, and its confirmations have come on time lately. If not: from when that can be so.
+    # A remote peer's recent confirmations were on time, and the earliest time at which this can become true.
     cbool is_steady
     int64_t steady_from_us
-    # -- what was sent to it
-    # It is at another site, and may use a lease from this node until an interval before this time.
+    # -- sent to the peer
+    # A remote peer may use a lease from this node until one interval before this time.
     int64_t promised_us
     uint32_t sent
     int64_t sent_us[RING]
@@ -94,9 +93,9 @@ cdef class Heartbeats:
     cdef readonly uint64_t boot
     cdef int64_t interval_us
     cdef int64_t patience_us
-    # If the last confirmation is this old, the next one seems to be lost.
+    # If the last confirmation is this old, the next one is presumed lost.
     cdef int64_t ask_us
-    # After the limits were made smaller, the longer patience promised before is kept until old_until_us.
+    # After the timeout is reduced, the old one applies until old_until_us, to honor leases already granted.
     cdef int64_t old_patience_us
     cdef int64_t old_until_us
     cdef int64_t stall_us
@@ -110,7 +109,7 @@ cdef class Heartbeats:
     cdef cbool stalled
     cdef cbool is_gone
     cdef cbool watches_daemon
-    # What the daemon was last told about the lease: 1 held, 0 lost, -1 nothing.
+    # Lease state last reported to the daemon: 1 held, 0 lost, -1 none.
     cdef int held
     cdef cbool send_now
     cdef int goodbyes
@@ -127,15 +126,15 @@ cdef class Heartbeats:
     cdef cbool only_signed
     cdef Keyring keyring
     cdef Refusals refusals
-    # The last sender that was no node: 4, 6 or 0 for none, and its address.
+    # IP version (4, 6, or 0 for none) and address of the last sender that is not a node.
     cdef uint8_t stranger_version
     cdef char stranger[16]
-    # This node may have public addresses and records that it has not given up.
+    # This node may still have public addresses or unfrozen databases.
     cdef cbool owes
     cdef uint32_t highest
     cdef Peer peers[PEERS]
     cdef int64_t leases[PEERS]
-    # -- output that waits to be taken
+    # -- pending output
     cdef uint32_t out_count
     cdef uint32_t out_pnn[PEERS]
     cdef uint32_t out_bytes[PEERS]
@@ -148,10 +147,9 @@ cdef class Heartbeats:
     cdef Notice notices[NOTICES]
     cdef readonly uint64_t ignored
     cdef readonly uint64_t outdated
-    # Heartbeats ignored because they did not prove that their sender hears this node, or
-    # their sequence jumped.
+    # Heartbeats ignored because they did not echo this node's boot id, or their sequence number jumped.
     cdef readonly uint64_t unproven
-    # Heartbeats refused because of their signature.
+    # Heartbeats rejected because of their signature.
     cdef readonly uint64_t untrusted
     cdef readonly uint64_t notices_lost
 

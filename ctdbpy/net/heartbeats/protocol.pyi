@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Types of heartbeats.pyx, where the methods are described."""
+"""Types of protocol.pyx, where the methods are described."""
 
 from __future__ import annotations
 

@@ -3,18 +3,18 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """Heartbeats: how long this node may serve, and which other nodes are alive.
 
-A node may serve only while other nodes confirm that they hear it. Each confirmation renews its lease:
+A node may serve only while other nodes confirm its heartbeats. Each confirmation renews its lease:
 
     the lease ends      =  when this node sent the heartbeat that a peer confirms  +  interval * (limit - 1)
-    a node is silent    =  when its last heartbeat was heard                       +  interval * limit
+    a node is silent    =  when its last heartbeat was received                    +  interval * limit
 
-The lease is counted by the clock of the node that has it, silence by the clock of the node that gives it. A
-heartbeat is heard after it is sent. So a node that is declared silent has lost its lease at least one
-interval before. docs/decisions/005-leases.md gives the reasons for all rules.
+The lease is measured by the holder's clock, silence by the grantor's. A heartbeat is received after it is
+sent, so a node's lease expires at least one interval before it is declared silent.
+docs/decisions/005-leases.md gives the reasons for all rules.
 
-Time and datagrams go in; datagrams, notices and `serve_until_us` come out. The guard uses the methods without
-Python, the simulator those with it. `now_us` never goes back. For `receive`, read the clock after taking the
-datagram from the socket. For `tick`, read it before sending the results.
+Time and datagrams go in; datagrams, notices and `serve_until_us` come out. The guard (the heartbeat process)
+calls the C methods, the simulator the Python ones. `now_us` must be monotonic. For `receive`, read the clock
+after reading the datagram. For `tick`, read it before sending the results.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
@@ -31,13 +31,13 @@ cdef extern from "<algorithm>" namespace "std" nogil:
 cdef enum:
     NOBODY = 0xFFFFFFFF
     MAGIC = 0x42485443      # "CTHB" in memory
-    # The oldest version that can read this heartbeat. New fields go behind byte 64.
+    # The oldest version that can read this heartbeat. New fields go after byte 64.
     VERSION = 1
     LINKED = 1
     STILL = 2
     STALLED = 4
     GONE = 8
-    # The sender has had no datagram from the target lately. The target must send heartbeats by the link, too.
+    # The sender has had no recent datagram from the target, which must also tunnel heartbeats over the link.
     DEAF = 16
     # The sender's lease from the target is about to end. The target must confirm at once.
     URGENT = 32
@@ -67,10 +67,10 @@ cdef enum:
     GOODBYES = 3
     GOODBYE_US = 20000
     PAUSE_INTERVALS = 3
-    # Shortest time between two answers to a node, however many heartbeats it, or a forger, sends.
+    # Minimum time between two replies to a node, however many heartbeats it or an attacker sends.
     ANSWER_US = 5000
-    # A sequence number may rise by JUMP, and by one more for each SENDS_US_MIN since the last heartbeat.
-    # Higher ones must be forged.
+    # A sequence number may rise by SEQUENCE_JUMP_MAX, plus one per SEND_GAP_MIN_US since the last heartbeat.
+    # A higher one must be forged.
     JUMP = 64
     SENDS_US_MIN = 2000
     PORT_OPEN = 1
@@ -79,8 +79,7 @@ cdef enum:
     TOLD_UNSIGNED = 2
     # UDP is reported as blocked after this time without a datagram.
     BLOCKED_US = 2000000
-    # If a node has answered nothing for UNANSWERED_US, only one in UNANSWERED_EACH heartbeats is
-    # also sent by its link.
+    # If a node has not replied for UNANSWERED_US, only one in UNANSWERED_EACH heartbeats is tunneled.
     UNANSWERED_US = 5000000
     UNANSWERED_EACH = 10
     # The longest lease that is accepted from another node.
@@ -88,7 +87,7 @@ cdef enum:
     # A node at another site gets this many heartbeats in an interval. Its lease is then renewed sooner, and
     # outlasts many lost datagrams.
     FAR_BEATS = 5
-    # A line to another site counts as steady this long after its first confirmation, and after a late one.
+    # A WAN link counts as stable this long after its first confirmation, and after a late one.
     NEW_LINE_US = 10000000
     UNSTEADY_US = 600000000
 
@@ -112,22 +111,22 @@ cdef packed struct Datagram:
     uint32_t sequence
     # The sequence number of the target that is confirmed; 0 for none.
     uint32_t echo
-    # The target's boot id, if the sender hears the target; else 0.
+    # The target's boot id, if the sender accepts the target's heartbeats; else 0.
     uint64_t echo_boot
     uint32_t generation
     uint32_t progress
-    # The boot id in the last heartbeat from the target, accepted or not. It proves to the target that the
-    # sender hears it. Release 0.1 sends 0.
+    # The boot id in the target's last heartbeat, accepted or not. It proves that the sender receives the
+    # target's heartbeats. Release 0.1 sends 0.
     uint64_t answer
     # The key that the sender uses for signatures, 0 for none.
     uint32_t key
-    # The sequence number of the heartbeat in which `answer` came.
+    # The sequence number of the heartbeat with `seen_boot`.
     uint32_t answered
 
 
 cdef struct SignedDatagram:
     Datagram datagram
-    # Behind the datagram, because release 0.1 reads nothing longer. Only a node with a key gets this part.
+    # Sent only to nodes with a key, because release 0.1 rejects longer datagrams.
     char signature[16]
 
 
@@ -151,10 +150,7 @@ cdef class Heartbeats:
         self.c_set_limits(100000, 5, 2000000, 60000000)
 
     def set_peers(self, tuple pnns):
-        """Exchange heartbeats with these nodes and no others.
-
-        This node itself may be among them and is skipped.
-        """
+        """Exchange heartbeats with exactly these nodes. This node's own pnn is skipped."""
         cdef uint32_t pnn
         wanted = set(pnns)
         if any(not 0 <= each < PEERS for each in wanted):
@@ -163,12 +159,12 @@ cdef class Heartbeats:
             self.c_set_peer(pnn, pnn in wanted)
 
     def set_guarded(self, tuple pnns):
-        """Name nodes that an earlier guard of this daemon heard: their links alone are no confirmation."""
+        """Mark nodes that sent heartbeats to a previous guard. Their link alone grants no lease."""
         for pnn in pnns:
             self.c_guarded(pnn)
 
     def set_far(self, tuple rows):
-        """Name all nodes of other sites: (pnn, milliseconds of a slow round trip, whether it gets leases)."""
+        """Set the nodes at other sites: (pnn, worst-case RTT in ms, whether the node gets leases)."""
         cdef uint32_t numbers[3 * PEERS]
         cdef uint32_t count = 0
         for row in rows[:PEERS]:
@@ -179,17 +175,17 @@ cdef class Heartbeats:
     def set_limits(self, int64_t interval_us, uint32_t limit, int64_t stall_us, int64_t unguarded_us=60000000):
         """Set the interval of heartbeats, and the limits for silence and for a stalled daemon.
 
-        unguarded_us: a linked node that was not heard for this time has no guard any more. This must be more
-        than twice the time in which a broken link is noticed without heartbeats.
+        unguarded_us: after this long without a heartbeat, a linked node is assumed to have no guard. It must
+        be more than twice the time that keepalives need to detect a broken link.
         """
         if interval_us < 1000 or limit < 2 or stall_us <= 0:
-            raise ValueError(f"heartbeats each {interval_us} us, silence after {limit}: too few to live by")
+            raise ValueError(f"heartbeats each {interval_us} us, silence after {limit}: the limits are too small")
         self.c_set_limits(interval_us, limit, stall_us, unguarded_us)
 
     def set_keys(self, tuple keys, bint only_signed=False):
-        """Use these keys from now on: pairs of a number and 32 secret bytes. The first signs, all are accepted.
+        """Set the keys: pairs of an id and 32 secret bytes. The first signs, all are accepted.
 
-        only_signed: ignore unsigned heartbeats. Otherwise, nodes without a key are heard, too.
+        only_signed: ignore unsigned heartbeats.
         """
         cdef KeyEntry entries[KEYS]
         cdef bytes secret
@@ -203,7 +199,7 @@ cdef class Heartbeats:
 
     def tell(self, uint32_t needed, uint32_t leader, tuple linked, bint still, uint32_t generation,
              bint keeps=False):
-        """Take in the facts of `effects.TellGuard`. `tick` is due at once."""
+        """Apply `effects.UpdateGuard`. `tick` is due at once."""
         cdef uint32_t nodes[PEERS]
         cdef uint32_t count = 0
         for pnn in linked:
@@ -213,22 +209,19 @@ cdef class Heartbeats:
         self.c_tell(needed, leader, nodes, count, still, generation, keeps)
 
     def progress(self, int64_t now_us, uint32_t count):
-        """Report the number of turns of the daemon's loop. What counts is whether it has changed."""
+        """Report the iteration count of the daemon's loop. Any change counts as progress."""
         self.c_progress(now_us, count)
 
     def daemon_gone(self):
-        """Tell the other nodes that the daemon has ended. Three more ticks are due for this."""
+        """Announce to the other nodes that the daemon has exited. This takes three more ticks."""
         self.c_daemon_gone()
 
     def tick(self, int64_t now_us):
-        """Do everything that is due.
-
-        Send heartbeats, and notice silent nodes, a stalled daemon, a paused host and the end of the lease.
-        """
+        """Send heartbeats, and detect silent nodes, a stalled daemon, a paused host and lease expiry."""
         self.c_tick(now_us)
 
     def receive(self, int64_t now_us, uint32_t pnn, bytes data, bint by_link=False):
-        """Take in a heartbeat from node pnn: a datagram from its address, or one by its link (by_link)."""
+        """Process a heartbeat from node pnn. by_link: it was tunneled over the TCP link."""
         self.c_receive(now_us, pnn, data, len(data), by_link)
 
     def take_datagrams(self):
@@ -241,10 +234,7 @@ cdef class Heartbeats:
         return taken
 
     def take_carried(self):
-        """Remove and return the heartbeats to send by node links: (pnn, heartbeat).
-
-        They are for nodes that may not get datagrams.
-        """
+        """Remove and return (pnn, heartbeat) to send over TCP links, to nodes that UDP may not reach."""
         cdef uint32_t i
         taken = []
         for i in range(self.carried_count):
@@ -286,7 +276,7 @@ cdef class Heartbeats:
         return self.hold_us
 
     def may_feed(self, int64_t now_us):
-        """True if the watchdog may be fed: this node may serve, or it has given up everything."""
+        """True if the watchdog may be fed: this node may serve, or has released addresses and records."""
         return self.c_may_feed(now_us)
 
     def lease_until_us(self, uint32_t pnn):
@@ -333,7 +323,7 @@ cdef class Heartbeats:
         return not self.owes
 
     cdef cbool c_set_keys(self, const KeyEntry *keys, uint32_t count, cbool only_signed) noexcept nogil:
-        """False if OpenSSL cannot use them. Then none is used."""
+        """Set the keys. Returns False, and uses none, if OpenSSL rejects them."""
         self.only_signed = only_signed
         return self.keyring.c_set(keys, count)
 
@@ -342,7 +332,7 @@ cdef class Heartbeats:
         cdef int64_t patience_us = interval_us * limit
         cdef int64_t kept_us = self.patience(self.now_us)
         if patience_us < kept_us:
-            # Other nodes may have leases of the length promised until now.
+            # Other nodes may still hold leases of the old length.
             self.old_patience_us = kept_us
             self.old_until_us = self.now_us + kept_us
         self.interval_us = interval_us
@@ -417,7 +407,7 @@ cdef class Heartbeats:
         for i in range(self.highest):
             if self.peers[i].used:
                 self.look_at(i, now_us)
-        # End the lease before other nodes are told of a stall: they go on without this node then.
+        # Expire the lease before announcing a stall, because the other nodes then take over.
         self.settle(now_us)
         if self.is_gone:
             if self.goodbyes > 0 and now_us >= self.send_us:
@@ -436,43 +426,42 @@ cdef class Heartbeats:
         self.set_due(now_us)
 
     cdef int64_t awake(self, int64_t now_us) noexcept nogil:
-        """Set the time. If this host was paused, note that before anything else."""
+        """Advance the clock. If this host was paused, report that first."""
         cdef Notice *notice
         self.now_us = max(self.now_us, now_us)
         if self.ticked_us != 0 and self.now_us - self.ticked_us > PAUSE_INTERVALS * self.interval_us:
             notice = self.note(PAUSED)
             if notice != NULL:
                 notice.first = self.now_us - self.ticked_us
-            # The other nodes may have sent heartbeats during the pause. Each gets two
-            # intervals to be heard again.
+            # Heartbeats may have been missed during the pause, so each peer gets two more intervals.
             self.resumed_us = self.now_us
             self.progress_us = self.now_us
             self.ticked_us = self.now_us
         return self.now_us
 
     cdef int64_t patience(self, int64_t now_us) noexcept nogil:
-        """Time after its last heartbeat at which a node counts as silent; never less than it was promised."""
+        """How long after its last heartbeat a node counts as silent. Covers all leases already granted."""
         if now_us < self.old_until_us and self.old_patience_us > self.patience_us:
             return self.old_patience_us
         return self.patience_us
 
     cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil:
-        """When a node counts as silent, unless it is heard again."""
+        """When a node counts as silent, unless another heartbeat arrives."""
         return max(peer.heard_us + self.patience(now_us) + self.allowance_us(peer), peer.promised_us,
                    self.resumed_us + 2 * self.interval_us)
 
     cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil:
-        """How much longer than others a node at another site may be silent. Its leases are as much longer.
+        """Extra time for a node at another site, added to both its silence timeout and its leases.
 
-        That is a round trip. But heartbeats cross the line more often, so such a lease outlasts a longer gap
-        than one within a site. A steady line does not need that, and its cut is noticed sooner without it.
-        With a limit below 5, less is taken off: the lease still has to outlast lost packets.
+        It is one RTT, less up to two intervals on a stable WAN link, so that a cut is detected sooner. The
+        more frequent heartbeats between sites make up for that. With a limit below 5, less is subtracted,
+        because the lease still has to survive packet loss.
         """
         cdef int64_t intervals = min(max(<int64_t>self.limit - 3, 0), 2) if peer.is_steady else 0
         return max(peer.extra_us - intervals * max(self.interval_us - self.far_interval_us(peer), 0), 0)
 
     cdef void look_at(self, uint32_t pnn, int64_t now_us) noexcept nogil:
-        """Check whether a node has become silent, or was never heard although it is linked."""
+        """Check whether a node has become silent, or is linked but has never sent a heartbeat."""
         cdef Peer *peer = &self.peers[pnn]
         cdef int64_t patience_us = self.patience(now_us) + peer.extra_us
         if peer.guarded and peer.heard_us == 0:
@@ -493,8 +482,7 @@ cdef class Heartbeats:
                 peer.counted_out = peer.linked
                 self.see(pnn, SIGHT_SILENT, WHY_UNHEARD, now_us)
             else:
-                # The other node may count the link alone as a confirmation. Only the end of
-                # the link can stop that.
+                # The peer may derive its lease from the link alone. Only closing the link ends that lease.
                 peer.told_unheard = True
                 self.see(pnn, SIGHT_UNKNOWN, WHY_ONE_WAY, now_us)
         elif (peer.sight == SIGHT_UNKNOWN and peer.linked and not peer.told_unheard
@@ -503,7 +491,7 @@ cdef class Heartbeats:
             self.see(pnn, SIGHT_UNKNOWN, WHY_UNHEARD, now_us)
 
     cdef void look_at_port(self, uint32_t pnn, int64_t now_us) noexcept nogil:
-        """Tell the daemon when a node's heartbeats begin to come only by its link, and when that ends."""
+        """Notify the daemon when UDP from a node becomes blocked or works again."""
         cdef Peer *peer = &self.peers[pnn]
         cdef Notice *notice
         # With a cut cable or a paused peer no datagrams arrive either. But then the link delivers nothing, or
@@ -525,18 +513,18 @@ cdef class Heartbeats:
             notice.first = is_blocked
 
     cdef int64_t extra_beat_us(self, const Peer *peer) noexcept nogil:
-        """When a node at another site gets a heartbeat between the usual ones."""
+        """When the next additional heartbeat to a node at another site is due."""
         if peer.extra_us == 0 or not peer.linked or peer.is_owed:
             return NEVER_US
-        # A little late, so that none goes out just before a usual one.
+        # Slightly late, so that none is sent just before a regular one.
         return peer.sent_us[peer.sent % RING] + self.far_interval_us(peer) + 1000
 
     cdef int64_t far_interval_us(self, const Peer *peer) noexcept nogil:
-        """Time between heartbeats to another site. Each has to be confirmed before the ring forgets it."""
+        """Heartbeat interval between sites. Each must be confirmed before its `sent_us` slot is reused."""
         return max(self.interval_us // FAR_BEATS, 4 * peer.extra_us // RING)
 
     cdef cbool is_unconfirmed(self, const Peer *peer, int64_t now_us) noexcept nogil:
-        """True if a node's last confirmation is so old that the next one seems to be lost."""
+        """True if a node's last confirmation is so old that the next one is presumed lost."""
         return now_us - max(peer.confirmed_us, peer.linked_us) >= self.ask_us + peer.extra_us
 
     cdef void set_due(self, int64_t now_us) noexcept nogil:
@@ -568,7 +556,7 @@ cdef class Heartbeats:
     # -- datagrams -------------------------------------------------------------------------
 
     cdef void send_all(self, int64_t now_us) noexcept nogil:
-        """Send a heartbeat to each node. Replaces heartbeats that were not taken yet."""
+        """Queue a heartbeat for each node, replacing those that are still unsent."""
         cdef uint32_t i
         self.send_now = False
         self.out_count = 0
@@ -593,9 +581,9 @@ cdef class Heartbeats:
         cdef SignedDatagram whole
         cdef Datagram *datagram = &whole.datagram
         cdef uint32_t size = SIGNED_BYTES
-        # Claim to hear the node for only half of unguarded_us. After the whole time, this node counts the
-        # link alone as a confirmation again (`is_unguarded`), and by then the other node must not expect
-        # it to need heartbeats.
+        # Echo the peer's boot id for only half of unguarded_us. After the full time, this node derives its
+        # lease from the link alone (`is_unguarded`). By then the peer must no longer assume that withholding
+        # confirmations ends this node's lease.
         cdef cbool hears = peer.guarded and peer.boot != 0 and now_us - peer.heard_us < self.unguarded_us // 2
         cdef cbool is_unconfirmed = peer.linked and self.is_unconfirmed(peer, now_us)
         peer.sent += 1
@@ -631,7 +619,7 @@ cdef class Heartbeats:
             datagram.flags |= GONE
         if now_us - peer.datagram_us >= self.ask_us:
             datagram.flags |= DEAF
-        # Not in each answer. Otherwise two nodes that may not confirm would answer each other for ever.
+        # Rate-limited, or two nodes that refuse to confirm each other would exchange replies for ever.
         if is_unconfirmed and now_us - peer.asked_us >= self.interval_us // 2:
             datagram.flags |= URGENT
             peer.asked_us = now_us
@@ -665,7 +653,7 @@ cdef class Heartbeats:
             return
         peer = &self.peers[pnn]
         if by_link and not peer.linked:
-            # It came by a link that has ended meanwhile.
+            # The link has closed since this heartbeat arrived.
             self.ignored += 1
             return
         trust = self.keyring.check(datagram.key, data, n)
@@ -677,8 +665,8 @@ cdef class Heartbeats:
         peer.met_sequence = datagram.sequence
         peer.has_key = peer.has_key or datagram.key != 0
         if datagram.echo_boot != self.boot and datagram.answer != self.boot:
-            # The heartbeat is forged, or its sender has not heard this node yet. Answer, so that a true
-            # sender can prove itself.
+            # The heartbeat is forged, or its sender has received none of ours yet. Reply, so that a genuine
+            # sender can echo our boot id.
             self.unproven += 1
             self.refuse_old(pnn, by_link)
             self.owe(peer, by_link)
@@ -689,8 +677,8 @@ cdef class Heartbeats:
                 peer.datagram_sequence = datagram.sequence
                 peer.datagram_us = now_us
             if datagram.sequence <= peer.sequence:
-                # Usually this is a late packet. But after such a silence, the higher sequence number
-                # must have been forged. That cannot be if it was signed.
+                # Usually a late packet. But if the peer has timed out, the higher sequence number that was
+                # accepted earlier must have been forged, unless it was signed.
                 if peer.is_signed or peer.flags & GONE or now_us - peer.heard_us <= self.patience(now_us):
                     self.outdated += 1
                     self.refuse_old(pnn, by_link)
@@ -699,14 +687,14 @@ cdef class Heartbeats:
                 self.unproven += 1
                 return
         elif datagram.boot == peer.boot_before and now_us - peer.heard_us <= self.patience(now_us):
-            # Ignore the previous boot id while the current one is heard: these are late packets. If the
-            # current one falls silent, the order was wrong.
+            # Late packets of the previous boot id. If the current boot id times out, it was really the older
+            # one, and these are accepted.
             self.outdated += 1
             self.refuse_old(pnn, by_link)
             return
         elif trust == SIGNED and peer.sent - datagram.answered >= RING:
-            # A recorded heartbeat of an earlier guard can name this node's boot id, and its signature is
-            # genuine. But a new guard answers one of the last heartbeats that were sent to it.
+            # A replayed heartbeat of an earlier guard has our boot id and a valid signature. Only a new guard
+            # echoes one of our recent sequence numbers.
             self.unproven += 1
             self.refuse_old(pnn, by_link)
             self.owe(peer, by_link)
@@ -735,7 +723,7 @@ cdef class Heartbeats:
         if datagram.flags & URGENT:
             self.owe(peer, by_link)
         peer.hears_us = datagram.echo_boot == self.boot
-        # After a good-bye, the node's next daemon may have no guard.
+        # After a goodbye, the node's next daemon may have no guard.
         peer.guarded = not datagram.flags & GONE
         self.take_echo(peer, data)
         if datagram.flags & GONE:
@@ -753,19 +741,19 @@ cdef class Heartbeats:
             self.set_due(now_us)
 
     cdef void c_refuse(self, uint32_t source, uint8_t reason) noexcept nogil:
-        """Count a refused heartbeat. source: a node, or STRANGERS for any other sender."""
+        """Count a rejected heartbeat. source: a node, or STRANGERS for any other sender."""
         self.refusals.add(min(source, <uint32_t>STRANGERS), reason)
 
     cdef void refuse_old(self, uint32_t pnn, cbool by_link) noexcept nogil:
-        """Count a heartbeat that is late, or was recorded and sent again.
+        """Count a late or replayed heartbeat.
 
-        A heartbeat that was also sent as a datagram always comes late by the link.
+        Tunneled ones do not count: they usually arrive after their UDP duplicate.
         """
         if not by_link:
             self.c_refuse(pnn, REFUSED_OLD)
 
     cdef void owe(self, Peer *peer, cbool by_link) noexcept nogil:
-        """Send a node a heartbeat as soon as `ANSWER_US` allows, by the way on which its own came."""
+        """Schedule a reply as soon as `REPLY_GAP_US` allows, over the transport that the peer used."""
         peer.is_owed = True
         peer.is_owed_by_link = peer.is_owed_by_link or by_link
         if self.due_us != 0:
@@ -776,7 +764,7 @@ cdef class Heartbeats:
         cdef const Datagram *datagram = <const Datagram *>data
         cdef int64_t sent_us, promised_us
         if not datagram.flags & LINKED:
-            # That node may go on without this one from now on.
+            # The peer may take over from this node from now on.
             peer.lease_us = 0
             return
         if not peer.linked or not peer.hears_us or datagram.flags & (STALLED | GONE):
@@ -793,10 +781,10 @@ cdef class Heartbeats:
             peer.lease_us = max(peer.lease_us, sent_us + promised_us)
 
     cdef void judge_line(self, Peer *peer) noexcept nogil:
-        """A node at another site confirms a heartbeat: note whether that is more than an interval late.
+        """Update a WAN link's stability: a confirmation more than one interval late makes it unstable.
 
-        A gap in either direction shows here, and so does a pause of either host. A gap that has ended the link
-        does not count: no lease would have outlasted it.
+        This detects an outage in either direction, and a pause of either host. An outage that closed the link
+        does not count, because no lease would have survived it.
         """
         cdef int64_t due_us = peer.confirmed_us + peer.extra_us + 2 * self.far_interval_us(peer)
         if peer.steady_from_us == 0:
@@ -835,10 +823,10 @@ cdef class Heartbeats:
         return False
 
     cdef void settle(self, int64_t now_us) noexcept nogil:
-        """Compute until when this node may serve. Tell the daemon when the lease ends, and when one begins.
+        """Compute until when this node may serve, and notify the daemon if the lease is lost or regained.
 
-        Public addresses may be kept without the leader's lease (`keeps`). A new leader takes them over only
-        after the nodes that it leads have stopped confirming this node's heartbeats.
+        With `keeps_addresses`, public addresses need no lease from the leader. A new leader takes them over
+        only after its followers have stopped confirming this node's heartbeats.
         """
         cdef uint32_t i, count = 0
         cdef int64_t until_us = NEVER_US
@@ -847,7 +835,7 @@ cdef class Heartbeats:
         if self.needed == 0 and (self.leader == NOBODY or self.leader == self.pnn):
             until_us = 0
             if self.stalled and self.has_peers():
-                # The other nodes go on without a stalled daemon, even if it needs no lease from them.
+                # The other nodes take over from a stalled daemon, even if it needs no lease from them.
                 hold_us = EXPIRED_US
         elif self.stalled or self.is_gone:
             until_us = EXPIRED_US
@@ -877,11 +865,10 @@ cdef class Heartbeats:
             self.note_lost(now_us)
         elif holds and (self.held == 0 or (self.held < 0 and until_us != 0)):
             self.note(LEASE_HELD)
-        # Without the need for a lease there is nothing to tell. When one is needed again,
-        # its state is told anew.
+        # While no lease is needed, reset the reported state, so that the next lease is reported.
         self.held = -1 if until_us == 0 else holds
 
-    # -- what happened ------------------------------------------------------------------------
+    # -- notices for the daemon ---------------------------------------------------------------
 
     cdef Notice *note(self, uint8_t kind) noexcept nogil:
         cdef Notice *notice
@@ -895,10 +882,10 @@ cdef class Heartbeats:
         return notice
 
     cdef void see(self, uint32_t pnn, uint8_t sight, uint8_t reason, int64_t now_us) noexcept nogil:
-        """Set a node's state and tell the daemon.
+        """Set a node's state and notify the daemon.
 
-        In the notice, first: us since the node was heard, -1 if never. second: us since its daemon's last
-        known progress. more: limit, interval in us, ms since its link was made.
+        Notice fields: `first` is the age of the last heartbeat in us, or -1. `second` is the time since the
+        peer daemon's last progress. `extra` has the limit, the interval in us, and the link's age in ms.
         """
         cdef Peer *peer = &self.peers[pnn]
         cdef Notice *notice = self.note(SEEN)
@@ -915,7 +902,7 @@ cdef class Heartbeats:
         notice.more[2] = <uint32_t>((now_us - peer.linked_us) // 1000) if peer.linked_us != 0 else 0
 
     cdef void tell_signed(self, uint32_t pnn) noexcept nogil:
-        """Tell the daemon whether a node signs its heartbeats, if that is news. Without a key it is not."""
+        """Notify the daemon when a peer starts or stops signing its heartbeats, if this node has a key."""
         cdef Peer *peer = &self.peers[pnn]
         cdef uint8_t now_is = TOLD_SIGNED if peer.is_signed else TOLD_UNSIGNED
         cdef Notice *notice
@@ -928,9 +915,9 @@ cdef class Heartbeats:
             notice.first = peer.is_signed
 
     cdef void tell_refused(self, int64_t now_us) noexcept nogil:
-        """Tell the daemon how many heartbeats were refused. In the notice, first: the number so far.
+        """Report the counts of rejected heartbeats to the daemon, in the notice field `first`.
 
-        For senders that are no nodes, second: 4 or 6. more: the IP address of the last one.
+        For senders that are not nodes, `second` is the IP version, and `extra` the last address.
         """
         cdef uint32_t source = 0
         cdef uint8_t reason = 0
@@ -949,11 +936,11 @@ cdef class Heartbeats:
                 memcpy(notice.more, self.stranger, 16)
 
     cdef void note_lost(self, int64_t now_us) noexcept nogil:
-        """Tell the daemon that the lease has ended, and why.
+        """Notify the daemon that the lease has ended, and why.
 
-        In the notice, first: number of nodes needed; us without progress if the daemon has stalled.
-        second: number of nodes that confirm. more: up to 5 nodes that do not, each with the ms since its
-        last confirmed heartbeat.
+        Notice fields: `first` is the number of confirmations needed, or the length of a stall in us. `second`
+        is the number of nodes that confirm. `extra` has up to 5 nodes that do not, each with the age of its
+        last confirmation in ms.
         """
         cdef Notice *notice = self.note(LEASE_LOST)
         cdef Peer *peer

@@ -1,20 +1,20 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# Counters of refused heartbeats, as the guard's loop uses them: without Python and without allocating memory.
+# Counters of rejected heartbeats. The guard's loop uses them without Python and without allocating memory.
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t
 from libcpp cimport bool as cbool
 
 cdef enum:
-    # Why a heartbeat was refused. The first three are results of `signing.Keyring.check`.
+    # Why a heartbeat was rejected. The first three are results of `signing.Keyring.check`.
     REFUSED_UNSIGNED = 1
     REFUSED_FOREIGN = 2
     REFUSED_FORGED = 3
-    # Sent before, or not in answer to this node.
+    # Replayed, or without this node's boot id.
     REFUSED_OLD = 4
-    # From an address that no node has, or no heartbeat for this node at all.
+    # From an unknown address, malformed, or meant for another node.
     REFUSED_STRANGE = 5
     REASONS = 6
-    # The place of senders that are no nodes, behind those of all nodes.
+    # Table index for all senders that are not nodes.
     STRANGERS = 256
 
 cdef struct Refusal:
@@ -24,7 +24,7 @@ cdef struct Refusal:
 
 cdef class Refusals:
     cdef Refusal table[(STRANGERS + 1) * REASONS]
-    # Some count may have changed since it was told.
+    # A count may have changed since it was last reported.
     cdef cbool has_news
 
     cdef void add(self, uint32_t source, uint8_t reason) noexcept nogil

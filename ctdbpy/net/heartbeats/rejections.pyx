@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""Counts refused heartbeats by sender and reason, and says when the daemon has to hear of them.
+"""Counts rejected heartbeats by sender and reason, and rate-limits their reports to the daemon.
 
 A flood of forged datagrams must not become a flood of notices: the daemon gets each count at most once in
 `TOLD_EACH_US`.
@@ -22,12 +22,12 @@ cdef class Refusals:
         self.has_news = False
 
     cdef void add(self, uint32_t source, uint8_t reason) noexcept nogil:
-        """Count a refused heartbeat. source: a node, or STRANGERS."""
+        """Count a rejected heartbeat. source: a node, or STRANGERS."""
         self.table[source * REASONS + reason].count += 1
         self.has_news = True
 
     cdef Refusal *next(self, int64_t now_us, uint32_t *source, uint8_t *reason) noexcept nogil:
-        """The next count that the daemon has to hear now, marked as told. NULL if there is none."""
+        """The next count that is due for a report, now marked as reported; NULL if there is none."""
         cdef uint32_t i
         cdef Refusal *refusal
         cdef cbool waits = False

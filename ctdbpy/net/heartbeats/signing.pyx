@@ -4,8 +4,7 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """Signatures of heartbeats: 16 bytes of keyed BLAKE2s, computed by OpenSSL.
 
-Only nodes with the same key can make them. The contexts are made when the guard starts, so that neither a
-signature nor a new key needs memory.
+The MAC contexts are created when the guard starts, so that neither signing nor a new key allocates memory.
 
 Source: BLAKE2 as in RFC 7693; EVP_MAC-BLAKE2(7). Python's `hashlib.blake2s` gives the same signatures.
 """
@@ -88,9 +87,9 @@ cdef class Keyring:
         EVP_MAC_final(self.contexts[0], <unsigned char *>signature, &size, SIGNATURE_BYTES)
 
     cdef uint8_t check(self, uint32_t id, const char *data, size_t n) noexcept nogil:
-        """Check the signature of a received datagram that names this key: SIGNED, UNSIGNED, FOREIGN or FORGED.
+        """Verify a datagram's signature with key `id`: SIGNED, UNSIGNED, UNKNOWN_KEY or FORGED.
 
-        The signature covers all other bytes, those behind it included. A later release may send some.
+        The signature also covers any bytes after it, which a later release may send.
         """
         cdef unsigned char expected[SIGNATURE_BYTES]
         cdef size_t size, end = SIGNED_BYTES + SIGNATURE_BYTES

@@ -11,9 +11,9 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 
-#: The priority of interactive traffic, which leaves a busy network card first.
+#: TC_PRIO_INTERACTIVE, which a busy NIC sends first.
 PRIORITY: Final = 6
-#: An old guard keeps the port for a moment after its daemon has ended, to tell the other nodes.
+#: After a daemon exits, its guard keeps the port for a moment to notify the other nodes.
 FAREWELL_S: Final = 1.0
 AGAIN_S: Final = 0.01
 
@@ -35,7 +35,7 @@ async def bind_datagrams(address: str, port: int) -> socket.socket:
                 continue
             datagrams.close()
             raise HostError(
-                f"cannot hear heartbeats on UDP '{address}' port {port}: {os.strerror(error.errno or 0)}; "
-                "end the program that has the port ('ss -ulpn' names it), or give the cluster another port"
+                f"cannot receive heartbeats on UDP '{address}' port {port}: {os.strerror(error.errno or 0)}; "
+                "stop the process that uses the port ('ss -ulpn' names it), or give the cluster another port"
             ) from error
         return datagrams

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Connects to another node, with a handshake if the link is to be secure."""
+"""Connects to another node, with or without TLS."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ PORTS_TRIED: Final = 4
 async def dial(own_address: str, address: str, port: int, *, defers_ack: bool = False) -> socket.socket:
     """Connect from this node's own address: other nodes recognise it by that. Raises OSError.
 
-    defers_ack: the last packet of the handshake waits up to 0.2 s for the first data, and goes with it. The
-    other node sees no connection before.
+    defers_ack: delay the final ACK of the TCP handshake by up to 0.2 s, so that it is sent with the first
+    data. Until then, the other node sees no connection.
     """
     for _ in range(PORTS_TRIED - 1):
         try:
@@ -62,8 +62,8 @@ async def dial_securely(
 ) -> tuple[socket.socket, TlsConnection]:
     """Connect with the first of these keys that the other node has.
 
-    own, other: number and address of the nodes. is_next: this connection is to continue one direction of the
-    link that is up. Raises HandshakeError if the other node cannot make a secure link, and OSError.
+    own, other: (pnn, address) of the nodes. is_replacement: the connection will replace the outgoing one of
+    an established link. Raises HandshakeError and OSError.
     """
     for number, key in enumerate(keys, start=1):
         connection = await dial(own[1], other[1], port)

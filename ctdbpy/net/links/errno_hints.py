@@ -29,9 +29,6 @@ def explain(number: int, port: int) -> str:
 
 
 def explain_end(reason: str, port: int) -> str:
-    """Explain why a connection ended.
-
-    reason: the record engine's text, returned as it is if it is no errno's.
-    """
+    """Explain the record engine's reason for a closed connection, if it is the text of an errno."""
     number = _NUMBERS.get(reason)
     return reason if number is None else explain(number, port)

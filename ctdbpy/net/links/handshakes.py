@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The beginning of a secure connection: both nodes prove that they have the cluster key.
+"""The TLS handshake of a node link, in which both nodes prove that they have the cluster key.
 
-Only the bytes of the handshake are removed from the kernel's buffer. So the wait loop finds the first packet
-there.
+Only handshake bytes are consumed from the socket, so the first packet is left for the poller.
 """
 
 from __future__ import annotations
@@ -15,21 +14,21 @@ from typing import Final
 from ctdbpy.errors import HostError
 from ctdbpy.net.links.tls import HandshakeError, TlsConnection
 
-#: First bytes of a TLS connection. A packet of a node begins with its length, which is a multiple of 8.
+#: First bytes of a TLS connection. A CTDB packet differs: it begins with a length that is a multiple of 8.
 HELLO: Final = b"\x16\x03"
 HANDSHAKE_S: Final = 1.0
 SPEAKS_PLAINLY: Final = (
-    "it speaks plainly or not at all: it has no cluster key, runs an older release or Samba's ctdbd, "
-    "or its daemon hangs or is ending"
+    "it does not answer with TLS: it has no cluster key, runs an older release or Samba's ctdbd, "
+    "or its daemon hangs or is shutting down"
 )
 
-#: Sent by a node that will continue one direction of a link on this connection.
+#: Sent by a node that accepts this connection as the replacement of its incoming one.
 _READY: Final = b"\x01"
 _READ_BYTES: Final = 1 << 16
 
 
 async def shake_hands(connection: socket.socket, tls: TlsConnection) -> None:
-    """Make the handshake. Raises HandshakeError if the other end is not the right node, and OSError."""
+    """Perform the handshake. Raises HandshakeError if the peer is not the expected node, and OSError."""
     loop = asyncio.get_running_loop()
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
     data = b""
@@ -49,7 +48,7 @@ async def shake_hands(connection: socket.socket, tls: TlsConnection) -> None:
             f"it did not complete the handshake within {HANDSHAKE_S:g} s" if data else SPEAKS_PLAINLY
         ) from None
     except HandshakeError:
-        # The other end learns the reason only if nothing unread is left when this one closes.
+        # Closing with unread data would reset the connection, and the peer would miss the TLS alert.
         with suppress(OSError):
             connection.recv(_READ_BYTES)
             connection.send(tls.unsent())
@@ -57,12 +56,12 @@ async def shake_hands(connection: socket.socket, tls: TlsConnection) -> None:
 
 
 def tell_ready(connection: socket.socket, tls: TlsConnection) -> None:
-    """Tell the other end that its direction of the link may continue here. Raises OSError."""
+    """Tell the peer that it may switch to this connection. Raises OSError."""
     connection.send(tls.seal(_READY))
 
 
 async def hear_ready(connection: socket.socket, tls: TlsConnection) -> None:
-    """Wait until the other end agrees to continue here. Raises HandshakeError if it does not."""
+    """Wait until the peer agrees to switch to this connection. Raises HandshakeError if it does not."""
     data = b""
     with suppress(TimeoutError, OSError, HostError):
         async with asyncio.timeout(HANDSHAKE_S):
@@ -71,7 +70,7 @@ async def hear_ready(connection: socket.socket, tls: TlsConnection) -> None:
             ):
                 data = tls.open(received)
     if data != _READY:
-        raise HandshakeError("it does not continue the link on a new connection now")
+        raise HandshakeError("it did not accept the replacement connection")
 
 
 async def _look(connection: socket.socket, *, is_first: bool) -> bytes:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Listens for node links, and so finds out which node this host is."""
+"""Listens for node links. The address that can be bound determines this node's pnn."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ def listen(address: str, port: int) -> socket.socket:
 def listen_as_one_of(
     addresses: dict[int, str], port: int, wanted: str | None, host_has: Callable[[str], bool]
 ) -> tuple[int, socket.socket]:
-    """Find out which node this is: the first whose address is on this host and free: (pnn, listening socket).
+    """Listen on the first node address that is local and free. Returns (pnn, listening socket).
 
-    addresses: pnn -> address of the nodes that are not deleted. wanted: the configured node address. Raises
-    HostError with the reason for each address.
+    addresses: pnn -> address of the nodes that are not deleted. node_address: the configured address, if any.
+    Raises HostError with the reason for each address.
     """
     refusals = []
     for pnn, address in addresses.items():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Log messages that may repeat: each is logged again only after some time."""
+"""Rate limit for repeated log messages."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from collections.abc import Callable
 from typing import Final
 
 SAY_AGAIN_S: Final = 60.0
-#: For messages about strangers, which can cause them as often as they like.
+#: For messages that unauthenticated hosts can trigger at will.
 SAY_STRANGERS_AGAIN_S: Final = 3600.0
 SAID_MAX: Final = 100
 
 
 class Sayings:
-    """What was logged lately."""
+    """Suppresses messages that were logged recently."""
 
     def __init__(self, log: Callable[[str], None]) -> None:
         self._log = log
@@ -22,7 +22,7 @@ class Sayings:
         self._said: dict[str, float] = {}
 
     def say(self, text: str, again_s: float = SAY_AGAIN_S) -> None:
-        """Log a message, unless it was logged less than `again_s` ago."""
+        """Log a message, unless it was logged less than `interval_s` ago."""
         now_s = asyncio.get_running_loop().time()
         if now_s < self._said.get(text, 0.0):
             return

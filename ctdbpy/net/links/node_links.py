@@ -1,18 +1,17 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Node links: two one-way TCP connections for each pair of nodes, kept up as long as they are wanted.
+"""Node links: two one-way TCP connections for each pair of nodes, reconnected when they break.
 
 Each node connects to every other one, and sends on that connection. It receives on the connection that
 the other node makes. A link is up when both connections exist. Until then nothing is read, because this
 node could not answer.
 
-Between nodes with the same cluster key the connections are secure (`net.links.tls`). A link that began plainly
-becomes secure while it is in use: each node makes a second connection, and closes its first one after the
-last packet. The other node reads the first one to its end, and then continues with the second. So no packet
-is lost, and the core notices nothing.
+Nodes with the same cluster key use TLS (`net.links.tls`). An unencrypted link is upgraded while in use: each
+node opens a replacement connection, and closes the old one after its last packet. The peer reads the old one
+to EOF, and then switches. So no packet is lost, and the core notices nothing.
 
-If another connection arrives while the link is up, the link stays in use until the new connection has
-proved the cluster key, or has delivered a packet of that node, or the old link proves dead. A plain
-connection never replaces a secure one that is alive.
+If another connection arrives while the link is up, the link stays in use until the new connection has proved
+the cluster key or delivered a packet of that node, or the old link turns out to be dead. An unencrypted
+connection never replaces a live TLS connection.
 
 A node connects only while its packets of full size reach the other one (`net.links.path_mtu`).
 
@@ -54,26 +53,25 @@ STEADY_S: Final = 1.0
 #: Pause before accepting again after an error, such as no free file descriptor.
 ACCEPT_AGAIN_S: Final = 0.2
 
-#: How long a connection may wait beside a link without sending a packet, and how often the
-#: link is checked meanwhile.
+#: While a link is up: how long another connection may stay idle, and how often the link is checked meanwhile.
 CALLER_WAITS_S: Final = 10.0
 LOOK_S: Final = 0.1
-#: This release speaks as soon as it is connected. A connection that is silent for longer is a port check, or
-#: belongs to an older release or Samba's ctdbd, which are silent until the link is up.
+#: This release sends a packet right after connecting. A connection that is idle for longer is a port check,
+#: or comes from an older release or Samba's ctdbd, which send nothing until the link is up.
 SILENCE_S: Final = 0.2
-#: The link counts as dead when the other machine has not answered the kernel this many times in a row.
+#: The link counts as dead after this many unanswered TCP retransmissions or probes in a row.
 UNANSWERED_MAX: Final = 2
-#: If a plain link could not be made secure, the next try is after this time.
+#: Delay before a failed upgrade to TLS is retried.
 SECURE_AGAIN_S: Final = 10.0
-#: When plain links are no longer allowed, those that could not become secure are closed after this time.
+#: When TLS becomes required, links that are still unencrypted after this time are closed.
 CHANGE_S: Final = 5.0
-#: The record engine's text for a connection that the other side has closed in the orderly way.
+#: The record engine's reason for an orderly close by the peer.
 CLOSED: Final = "closed by the other side"
 
 #: A peer is gone if its machine acknowledges nothing for this time, which PauseTolerance extends. If only its
 #: daemon hangs, the core's keepalives notice that.
 SILENCE_MS: Final = 10_000
-#: The longest wait between two retransmissions, from Linux 6.15 on: the option, its least value and default.
+#: Socket option (Linux 6.15) that caps the retransmission timeout, then its minimum and default.
 _TCP_RTO_MAX_MS: Final = 44
 _RTO_MAX_MS: Final = (1000, 120_000)
 _OPTIONS: Final = (
@@ -90,20 +88,20 @@ _OPTIONS: Final = (
 
 
 class Links:
-    """Keeps the links to all wanted nodes. All callbacks run in the event loop.
+    """Maintains the links to all peers. All callbacks run in the event loop.
 
     pnn: the number of this node.
     on_connection(link_id, pnn, outgoing, fd, tls): a connection was made; the callee owns the descriptor.
         Packets for the node go there from now on, through `tls` unless that is None.
     on_up(pnn), on_down(pnn, reason): both connections exist; one of them broke.
-    on_states(states): it has changed which links are secure.
+    on_states(states): the set of TLS links has changed.
     close(link_id, reason): close a connection that was handed over.
-    finish(link_id): the same, once everything has been sent that waits there.
-    tell_keys(pnn, data): send `data` to the node's `hear_keys`.
+    finish(link_id): the same, after flushing its send buffer.
+    send_key_ids(pnn, data): send `data` to the node's `handle_key_ids`.
     probe(pnn): send something over the link, so that the kernel finds out if it is dead.
-    unanswered(link_id): number of times in a row that the kernel got no answer on this connection.
+    unanswered(link_id): consecutive unanswered TCP retransmissions or probes on this connection.
     link_fd, ask_to_probe, on_mtu_fault: see `PathMtu`.
-    only_privileged: refuse nodes that connect from a port that ordinary users can have.
+    only_privileged: refuse connections from unprivileged source ports.
     spawn(name, coroutine): the daemon's function to start a task.
     """
 
@@ -193,7 +191,7 @@ class Links:
                     self._set_timeouts(connection, resets=True)
 
     def want(self, pnn: int, address: str) -> None:
-        """Keep up a link to this node from now on."""
+        """Connect to this node, and reconnect whenever the link breaks."""
         if pnn in self._peers:
             self._peers[pnn].address = address
             self._peers[pnn].refused_until_s = 0.0
@@ -204,7 +202,7 @@ class Links:
         self._connect_soon(self._peers[pnn])
 
     def drop(self, pnn: int, reason: str, *, forget: bool, refused_s: float = 0.0) -> None:
-        """Close a link. Unless `forget` is set, it is built again, but not before `refused_s` have passed."""
+        """Close a link. Unless `forget` is set, reconnect after at least `refused_s`."""
         peer = self._peers.get(pnn)
         if peer is None:
             return
@@ -272,8 +270,7 @@ class Links:
                 if await _comes(peer.hurry, wait_s):
                     peer.next_try_s = 0.0
                 continue
-            # Set the next time even if this try succeeds: a link that breaks at once must not be
-            # rebuilt without a pause.
+            # Back off even if this attempt succeeds, because the link may break again at once.
             peer.next_try_s = self._now_s() + peer.retry_s
             peer.retry_s = min(peer.retry_s * 2, RETRY_LAST_S)
             try:
@@ -304,7 +301,7 @@ class Links:
         peer.outgoing = self._hand_over(peer.pnn, True, connection, tls)
         peer.outgoing_is_secure = tls is not None
         peer.outgoing_since_s = self._now_s()
-        # This also shows the other node at once that it is not a port check, and whether it is plain.
+        # This first packet also shows the peer that this is no port check, and whether TLS is used.
         self._tell_keys(peer.pnn, self._security.key_ids())
         caller = self._callers.best(peer.pnn)
         if caller is not None:
@@ -356,15 +353,15 @@ class Links:
             return
         self._await_word(caller)
         if not peer.outgoing:
-            # The node is there: connect to it now.
+            # The node is up, so skip the backoff.
             peer.hurry.set()
 
     def _await_word(self, caller: Caller) -> None:
-        """Give a caller some time to say what it is."""
+        """Give a new connection some time to identify itself."""
         caller.wake_in(SILENCE_S, self._silent)
 
     def _silent(self, caller: Caller) -> None:
-        """Take a caller for a node although it says nothing: those of older releases do not."""
+        """Assume that an idle connection comes from a node: older releases send nothing at first."""
         if caller.greeting is None:
             caller.is_mute = True
             self._use(caller)
@@ -403,35 +400,39 @@ class Links:
         self.path_mtu.link_up(peer)
         self._on_up(peer.pnn)
         if caller.tls is None:
-            # If the node has tried a handshake in vain, it may try again now.
+            # If the peer's TLS handshake has failed, this makes it retry.
             self._tell_keys(peer.pnn, self._security.key_ids())
         self._secure_soon(peer)
 
-    # -- connections beside an existing link -------------------------------------------
+    # -- further connections while a link is up ----------------------------------------
 
     def _doubt_later(self, caller: Caller) -> None:
         caller.wake_in(LOOK_S, self._doubt)
 
     def _doubt(self, caller: Caller) -> None:
-        """Check a link beside which the node has connected again: it may be dead without a sign yet."""
+        """Check whether the existing link is dead, since its peer has connected again."""
         peer = self._peers[caller.pnn]
         if not peer.is_up:
             return
         unanswered = max(self._unanswered(peer.outgoing), self._unanswered(peer.incoming))
-        # After a tolerated gap, a live link has unanswered retransmissions, too. A host that has restarted
-        # resets the link at the next one.
+        # With PauseTolerance, a live link may have unanswered retransmissions, too. A rebooted host resets
+        # the link at the next retransmission anyway.
         if unanswered >= UNANSWERED_MAX and not self._allowance_s:
             self._tear_down(peer, f"{peer.address} connected again, and the old link is dead")
         elif self._now_s() - caller.since_s >= CALLER_WAITS_S and not caller.is_next:
-            why = "the link is secure, and it is not" if caller.has_spoken else "it sent no packet"
+            why = (
+                "the link uses TLS, and this connection does not"
+                if caller.has_spoken
+                else "it sent no packet"
+            )
             self._callers.end(caller, why)
         else:
             self._doubt_later(caller)
 
     def _spoken(self, caller: Caller) -> None:
-        """Handle a caller that has proved the cluster key or sent its first packet.
+        """Handle a pending connection that has proved the cluster key or sent its first packet.
 
-        It is the node itself, so the old link must be dead, unless the node wants to continue it here.
+        It comes from the peer's daemon, so the old link must be dead, unless this is a planned replacement.
         """
         peer = self._peers[caller.pnn]
         if caller.tls is not None and not self._security.shares_key(peer):
@@ -443,7 +444,7 @@ class Links:
             self._use(caller)
             return
         if peer.incoming_is_secure and caller.tls is None:
-            # Any program there could have sent this packet. If the link is dead, `_doubt` finds out.
+            # Any process on that host could have sent this packet. `_check_old_link` detects a dead link.
             return
         if peer.incoming_is_privileged and not caller.is_privileged and caller.tls is None:
             self._callers.end(caller, "the node's daemon connects from a port that needs root's privilege")
@@ -468,18 +469,18 @@ class Links:
                 SAY_STRANGERS_AGAIN_S,
             )
 
-    # -- secure links --------------------------------------------------------------------
+    # -- TLS -----------------------------------------------------------------------------
 
     def set_keys(self, keys: tuple[ClusterKey, ...]) -> None:
         """Use the first of these keys for new connections, and accept all of them.
 
-        Links that are up stay up. Plain ones become secure if the other node has one of the keys, too.
+        Established links stay up. Unencrypted ones are upgraded if the peer has one of the keys.
         """
         self._security.use(keys)
         self._begin_anew()
 
     def set_security(self, setting: LinkSecurity) -> None:
-        """Change what this node asks of its links. Those that are secure, or can become so, stay up."""
+        """Apply the setting `link security`. Links that use TLS or can be upgraded stay up."""
         if setting is self._security.setting:
             return
         self._security.setting = setting
@@ -489,18 +490,18 @@ class Links:
 
     @property
     def is_security_required(self) -> bool:
-        """True if this node makes no plain links."""
+        """True if this node refuses unencrypted links."""
         return self._security.is_required
 
     def is_secure(self, pnn: int) -> bool:
-        """True if the link with a node is up and secure in both directions."""
+        """True if the link with a node is up and uses TLS in both directions."""
         peer = self._peers.get(pnn)
         return peer is not None and peer.is_up and peer.is_secure
 
     async def renew(self, pnn: int) -> str:
-        """Continue this node's direction of a secure link on a new connection, with the present key.
+        """Replace the outgoing connection of a TLS link with one that uses the current key.
 
-        Returns why that is not possible, or "". Nothing is lost, and the link stays up.
+        Returns an error text, or "" on success. No packet is lost, and the link stays up.
         """
         peer = self._peers.get(pnn)
         if peer is None or not peer.is_up or not peer.is_secure:
@@ -512,13 +513,13 @@ class Links:
         return ""
 
     def hear_keys(self, pnn: int, data: bytes) -> None:
-        """A node says which cluster keys it has."""
+        """Handle a node's list of its cluster key ids."""
         if (peer := self._peers.get(pnn)) is not None:
             self._security.hear_keys(peer, data)
             self._secure_soon(peer)
 
     def _begin_anew(self) -> None:
-        """Tell the other nodes which keys this node has, and make secure what can be."""
+        """Send this node's key ids to all peers, and upgrade links to TLS where possible."""
         for peer in self._peers.values():
             peer.insecure = ""
             peer.hurry.set()
@@ -531,14 +532,14 @@ class Links:
         for peer in list(self._peers.values()):
             if self._security.is_required and peer.is_up and not peer.is_secure:
                 self._security.refuse(peer)
-                self._tear_down(peer, "it is plain, and 'link security' is 'require' now")
+                self._tear_down(peer, "it is unencrypted, and 'link security' is 'require' now")
 
     def _greet(self, caller: Caller) -> None:
-        """A caller begins a handshake."""
+        """Handle a ClientHello on a pending connection."""
         if self._security.keys:
             caller.greeting = self._spawn(f"handshake with node {caller.pnn}", self._shake_hands(caller))
         else:
-            self._turn_away(caller, "it wants a secure link, and this node has no cluster key")
+            self._turn_away(caller, "it requests TLS, and this node has no cluster key")
 
     async def _shake_hands(self, caller: Caller) -> None:
         try:
@@ -557,7 +558,7 @@ class Links:
         self._sayings.say(f"refused a connection from {where}: {why}", SAY_STRANGERS_AGAIN_S)
 
     def _secure_soon(self, peer: Peer) -> None:
-        """Make this node's direction of a plain link secure, if the other node can."""
+        """Start upgrading the outgoing connection to TLS, if the peer shares a key."""
         can = peer.is_up and self._security.shares_key(peer) and self._peers.get(peer.pnn) is peer
         if can and not peer.outgoing_is_secure and (peer.securer is None or peer.securer.done()):
             peer.securer = self._spawn(f"secure link to node {peer.pnn}", self._secure(peer))
@@ -566,14 +567,16 @@ class Links:
         try:
             await self._move(peer)
         except (HostError, OSError) as error:
-            self._sayings.say(f"the link to node {peer.pnn} at {peer.address} stays plain for now: {error}")
+            self._sayings.say(
+                f"the link to node {peer.pnn} at {peer.address} stays unencrypted for now: {error}"
+            )
             asyncio.get_running_loop().call_later(SECURE_AGAIN_S, self._secure_soon, peer)
             return
         peer.outgoing_is_secure = True
         self._show()
 
     async def _move(self, peer: Peer) -> None:
-        """Continue this node's direction of a link on a secure connection. Raises HostError, OSError."""
+        """Replace a link's outgoing connection with a new TLS connection. Raises HostError, OSError."""
         old = peer.outgoing
         connection, tls = await self._security.dial_next(peer)
         if peer.outgoing != old or not peer.is_up:
@@ -583,7 +586,7 @@ class Links:
         self._finish(old)
 
     def _promise(self, caller: Caller) -> None:
-        """Tell a node that this one will continue the node's direction of the link on this connection."""
+        """Confirm to the peer that this connection will replace the link's incoming one."""
         try:
             if self._peers[caller.pnn].is_up and caller.tls is not None:
                 tell_ready(caller.connection, caller.tls)
@@ -593,7 +596,7 @@ class Links:
         self._callers.close(caller)
 
     def _continue(self, peer: Peer) -> bool:
-        """Continue a link on the connection that the node has made for that, if there is one."""
+        """Switch to the peer's replacement connection; False if there is none."""
         caller = self._callers.next_of(peer.pnn)
         if caller is None:
             return False
@@ -626,9 +629,9 @@ class Links:
         return link_id
 
     def _set_timeouts(self, connection: socket.socket, *, resets: bool = False) -> None:
-        """Let a connection outlast the gaps that are tolerated, and go on soon after them. Raises OSError.
+        """Set TCP timeouts to survive tolerated pauses, and to resume soon after. Raises OSError.
 
-        resets: it may have had other timeouts before.
+        resets: the connection may have other timeouts, which must be overwritten.
         """
         timeout_ms = SILENCE_MS + 1000 * self._allowance_s
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
@@ -649,7 +652,7 @@ class Links:
 
 
 async def _comes(event: asyncio.Event, limit_s: float) -> bool:
-    """Wait for an event that is set from now on. False if that does not happen in time."""
+    """Clear an event and wait until it is set. False on timeout."""
     event.clear()
     try:
         async with asyncio.timeout(limit_s):

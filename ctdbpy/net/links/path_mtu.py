@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds paths that lose large packets and deliver small ones, as a switch port with a wrong MTU does.
+"""Detects MTU black holes: paths that deliver small packets and drop large ones.
 
 Heartbeats pass such a path, but a link on it hangs at its first large packet. So a node has a link only while
 its segments of full size arrive. Each node tests its own direction with a *probe*: a new TCP connection that
@@ -32,22 +32,21 @@ from ctdbpy.wire.mtu import LossReport, MtuFault
 
 #: Segments in a probe. One that arrives is enough, so random loss rarely fails a probe.
 SEGMENTS: Final = 3
-#: A probe waits this long for an acknowledgement, and two round trips more.
+#: A probe waits for an ACK this long, plus two RTTs.
 ACKNOWLEDGED_S: Final = 0.1
 #: A path is faulty after this many failed probes in a row.
 FAILURES: Final = 3
-#: How often the kernel is asked whether the links make progress.
+#: Interval for checking in TCP_INFO whether the links make progress.
 LOOK_S: Final = 0.1
-#: After a probe beside a link has passed, the next one waits this long.
+#: Delay after a successful probe of an established link.
 PROBE_AGAIN_S: Final = 1.0
-#: A node repeats its report with each failed probe, about once a second. A report counts for this long.
+#: How long a loss report is valid. A node repeats it with each failed probe, about once a second.
 REPORT_LASTS_S: Final = 5.0
-#: ctdbd and earlier releases do not know reports, and may see a link that breaks at once.
-#: So the wait after an unanswered report grows, from the first time to the second. Our nodes, too, drop a
-#: report that arrives while they close a link.
+#: Minimum and maximum backoff after an unanswered loss report. ctdbd and earlier releases mistake a report
+#: for a link that breaks at once. This release, too, drops a report while it closes a link.
 REPORT_AGAIN_S: Final = (1.0, 60.0)
 
-#: Unless this is 0, TCP finds the size that passes by itself. The setting applies to IPv6, too.
+#: Unless this is 0, TCP discovers the path MTU by itself. The setting applies to IPv6, too.
 _MTU_PROBING: Final = Path("/proc/sys/net/ipv4/tcp_mtu_probing")
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
@@ -95,32 +94,32 @@ class PathMtu:
         if self._timer is not None:
             self._timer.cancel()
 
-    # -- before a link ----------------------------------------------------------------------
+    # -- before a link is up ----------------------------------------------------------------
 
     async def dial(self, peer: Peer) -> socket.socket:
-        """Make the connection of a plain link. It is its own probe. Raises ProbeLost and OSError."""
+        """Open an unencrypted link's connection, which doubles as the probe. Raises ProbeLost, OSError."""
         if _kernel_adapts():
             self._passed(peer)
             return await dial(self._address, peer.address, self._port)
         return await self._probe(peer, partial(mtu.padding, self._pnn, peer.pnn))
 
     async def admit(self, peer: Peer) -> None:
-        """Probe before a secure link, whose handshake has only small packets. Raises as `dial` does."""
+        """Probe before a TLS link, whose handshake has only small packets. Raises as `dial` does."""
         if _kernel_adapts():
             self._passed(peer)
         else:
             _reset(await self._probe(peer, mtu.probe))
 
     def link_up(self, peer: Peer) -> None:
-        """A link is up, so both nodes have found their direction in order."""
+        """Clear the fault and watch the link: it is up, so the probes of both nodes have passed."""
         self._set(peer, MtuFault())
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(LOOK_S, self._look)
 
-    # -- beside a link ----------------------------------------------------------------------
+    # -- while a link is up -----------------------------------------------------------------
 
     def _look(self) -> None:
-        """Check each link on which TCP has retransmitted, and has made no progress since the last look."""
+        """Probe each link on which TCP has retransmitted without progress since the last poll."""
         before, self._progress = self._progress, {}
         for peer in self._peers.values():
             if not peer.is_up:
@@ -136,7 +135,7 @@ class PathMtu:
         self._timer = asyncio.get_running_loop().call_later(LOOK_S, self._look) if self._progress else None
 
     def check(self, pnn: int, *, is_stalled: bool = False) -> None:
-        """Probe beside the link to a node, and close the link if its large packets are lost."""
+        """Probe the path of an established link, and close the link if large packets are lost."""
         peer = self._peers.get(pnn)
         if peer is not None and peer.is_up and (peer.prober is None or peer.prober.done()):
             peer.prober = self._spawn(f"probe the path to node {pnn}", self._check(peer, is_stalled))
@@ -158,7 +157,7 @@ class PathMtu:
                     return
                 continue
             except OSError:
-                # Small packets are lost, too. Heartbeats judge that.
+                # Small packets are lost, too. Heartbeats detect that.
                 break
             mss = tcp_info(connection.fileno()).snd_mss
             _reset(connection)
@@ -177,7 +176,7 @@ class PathMtu:
     ) -> socket.socket:
         """Connect, and send `fill(size)`. Raises ProbeLost and OSError.
 
-        spreads: if the probe fails, the other paths of both nodes are probed, too.
+        escalates: if the probe fails, the other paths of both nodes are probed, too.
         """
         try:
             connection = await dial(self._address, peer.address, self._port, defers_ack=True)
@@ -204,14 +203,14 @@ class PathMtu:
         raise ProbeLost(mtu.loss_text(size, f"from node {self._pnn} to node {peer.pnn}"))
 
     def _passed(self, peer: Peer) -> None:
-        """Nothing shows that large packets to this node fare worse than small ones."""
+        """Clear the outbound fault: there is no sign that only large packets are lost."""
         peer.failed_probes = 0
         self._set(peer, replace(peer.mtu_fault, outbound=0))
 
     def _spread(self, suspect: Peer) -> None:
         """Probe all paths of both nodes now, so that the faulty node loses its links at the same time.
 
-        Otherwise it would keep those that are idle, and could lead without the node that found the fault.
+        Otherwise it would keep its idle links, and could become leader without the node that found the fault.
         """
         for peer in self._peers.values():
             if peer is not suspect and peer.is_up:
@@ -221,7 +220,7 @@ class PathMtu:
     # -- reports ----------------------------------------------------------------------------
 
     async def report(self, peer: Peer) -> None:
-        """Tell a node that large packets do not reach it, if that is so. It cannot see that by itself."""
+        """Send a loss report if large packets do not reach a node, which cannot detect that itself."""
         loop = asyncio.get_running_loop()
         if not peer.mtu_fault.outbound or loop.time() < peer.next_report_s:
             return
@@ -240,7 +239,7 @@ class PathMtu:
             peer.next_report_s = loop.time() + peer.report_wait_s
 
     def hear(self, caller: Caller, head: bytes) -> None:
-        """A connection has begun with `mtu.MARK`: it is a probe or a report."""
+        """Handle a connection that begins with `mtu.MARK`: a probe or a loss report."""
         peer, report = self._peers[caller.pnn], LossReport.unpack(head)
         if not report.size:
             return
@@ -286,7 +285,7 @@ async def _arrives(connection: socket.socket, data: bytes, mss: int) -> bool:
             break
         if left_s <= 0:
             return False
-        # An acknowledgement wakes no process.
+        # Poll, because an ACK does not wake this process.
         await asyncio.sleep(min(pause_s, left_s))
         pause_s = min(2 * pause_s, 0.02)
     with suppress(ConnectionError):
@@ -296,7 +295,7 @@ async def _arrives(connection: socket.socket, data: bytes, mss: int) -> bool:
 
 
 def _reset(connection: socket.socket) -> None:
-    """Close a connection so that the kernel sends nothing of it again."""
+    """Close a connection with RST, so that the kernel stops retransmitting."""
     with connection, suppress(OSError):
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
 

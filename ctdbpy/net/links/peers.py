@@ -28,26 +28,26 @@ class Peer:
     #: When each connection was made.
     outgoing_since_s: float = 0.0
     incoming_since_s: float = 0.0
-    #: Errors that are logged since the last connection. With a host that is off, two of them take turns.
+    #: Errors logged since the last connection. A set, because two errors alternate while a host is down.
     refusals: set[str] = field(default_factory=set)
-    #: Time of the next try to connect, and the delay after that one. `hurry` ends the wait early.
+    #: Time of the next connection attempt, and the backoff after it. `retry_now` ends the wait early.
     next_try_s: float = 0.0
     retry_s: float = RETRY_FIRST_S
-    #: No link is made until then, neither by this node nor by the other.
+    #: Until then, this node neither connects to the peer nor accepts its connections.
     refused_until_s: float = 0.0
     hurry: asyncio.Event = field(default_factory=asyncio.Event)
-    #: Makes this node's direction of a plain link secure.
+    #: Upgrades the outgoing connection to TLS.
     securer: asyncio.Task[None] | None = None
     #: Ids of the node's cluster keys. None: not known yet. Empty also after a handshake has failed.
     key_ids: tuple[str, ...] | None = None
-    #: Why there is no link with it, if that is because the link would not be secure.
+    #: Why the link is refused, if TLS is required and not possible.
     insecure: str = ""
     #: For `net.links.path_mtu`: what is known about large packets, and how many probes in a row have failed.
     mtu_fault: MtuFault = field(default_factory=MtuFault)
     failed_probes: int = 0
-    #: Probes beside the link.
+    #: Probes the path while the link is up.
     prober: asyncio.Task[None] | None = None
-    #: When the node may get the next report of lost packets, and the timer that ends its own report.
+    #: Backoff for loss reports to the peer, and the timer that expires the peer's own report.
     next_report_s: float = 0.0
     report_wait_s: float = 0.0
     report_timer: asyncio.TimerHandle | None = None
@@ -59,11 +59,11 @@ class Peer:
 
     @property
     def is_secure(self) -> bool:
-        """True if both connections are secure, as long as the link is up."""
+        """True if both connections use TLS. Meaningful only while the link is up."""
         return self.outgoing_is_secure and self.incoming_is_secure
 
     def stop(self) -> None:
-        """End the tasks that connect to it."""
+        """Cancel the peer's tasks and timer."""
         for task in (self.connector, self.securer, self.prober, self.report_timer):
             if task is not None:
                 task.cancel()

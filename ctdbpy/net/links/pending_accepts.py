@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Incoming connections from a node's address that are not in use yet.
 
-Anything on that machine can connect: a port scanner, `nc -z`, a monitoring check. A caller proves by a
-handshake with the cluster key that it is the node's daemon. Without keys, its first packet is the only proof.
-The packet's header is read here without removing it, so that the record engine can read the whole packet.
+Anything on that host can connect: a port scanner, `nc -z`, a monitoring check. The node's daemon identifies
+itself by a TLS handshake with the cluster key or, without keys, by its first packet. This module only peeks
+at the packet's header, so that the record engine can read the whole packet.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ctdbpy.wire.constants import HEADER_SIZE, PACKET_ALIGNMENT, Operation
 from ctdbpy.wire.mtu import MARK
 from ctdbpy.wire.packets import peek_header
 
-#: Connections of one node that may wait. One more replaces the oldest.
+#: Limit of pending connections per node. A further one evicts the oldest.
 WAITING_MAX: Final = 8
 
 _OPERATIONS: Final = frozenset(Operation)
@@ -32,15 +32,15 @@ _OPERATIONS: Final = frozenset(Operation)
 
 @dataclass(eq=False, slots=True)
 class Caller:
-    """One connection that waits."""
+    """An accepted connection that is not part of a link yet."""
 
     pnn: int
     connection: socket.socket
     port: int
     since_s: float
-    #: It has proved the cluster key, or its first packet has arrived and is one of that node.
+    #: It has proved the cluster key, or sent a valid packet of that node.
     has_spoken: bool = False
-    #: It has been silent for so long that it will not begin a handshake any more.
+    #: It has been idle for so long that no TLS handshake is expected any more.
     is_mute: bool = False
     #: Set once the handshake is done.
     tls: TlsConnection | None = None
@@ -49,28 +49,28 @@ class Caller:
 
     @property
     def is_privileged(self) -> bool:
-        """True if only a privileged process can have made it."""
+        """True if it comes from a privileged port."""
         return self.port < PRIVILEGED_PORTS
 
     @property
     def is_next(self) -> bool:
-        """True if the node wants to continue its direction of the present link here."""
+        """True if it is to replace the incoming connection of the established link."""
         return self.tls is not None and self.tls.is_next
 
     def wake_in(self, delay_s: float, look: Callable[[Caller], None]) -> None:
-        """Call `look(self)` after this time, and forget an earlier order."""
+        """Call `callback(self)` after this delay. Cancels an earlier timer."""
         if self.timer is not None:
             self.timer.cancel()
         self.timer = asyncio.get_running_loop().call_later(delay_s, look, self)
 
 
 class Callers:
-    """All callers of all nodes.
+    """The pending connections of all nodes.
 
-    on_hello(caller): it begins a handshake.
-    on_spoken(caller): its first packet has arrived.
-    on_marked(caller, head): it is a probe or a report of `net.links.path_mtu`, and is closed afterwards.
-    on_ended(caller, why): it was closed, and was not the node's daemon.
+    on_hello(pending): a TLS handshake begins.
+    on_identified(pending): its first packet has arrived.
+    on_mtu_probe(pending, head): it is a probe or report of `net.links.path_mtu`, and is closed afterwards.
+    on_rejected(pending, reason): it was closed, and was not the node's daemon.
     """
 
     def __init__(
@@ -102,19 +102,19 @@ class Callers:
         return caller
 
     def of(self, pnn: int) -> tuple[Caller, ...]:
-        """The callers of one node, the oldest first."""
+        """The pending connections of one node, oldest first."""
         return tuple(self._waiting.get(pnn, ()))
 
     def take(self, caller: Caller) -> socket.socket:
-        """Return a caller's connection for use. Nothing has been removed from it yet."""
+        """Stop tracking a connection, and return its socket. No packet has been consumed from it."""
         self._forget(caller)
         caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
         return caller.connection
 
     def best(self, pnn: int) -> Caller | None:
-        """Return the caller that is most likely the node, None if there is none.
+        """Return the connection that most likely comes from the node's daemon, or None.
 
-        It is one that has proved it, or has sent a packet, or else the newest of those that stay silent.
+        TLS connections rank first, then those that have sent a packet, then the newest idle one.
         """
         for caller in self.of(pnn):
             if caller.greeting is None and _is_closed(caller.connection):
@@ -125,29 +125,29 @@ class Callers:
         )
 
     def next_of(self, pnn: int) -> Caller | None:
-        """Return the caller on which a node continues its direction of the link, None if there is none."""
+        """Return the node's replacement connection, or None."""
         return next((each for each in reversed(self.of(pnn)) if each.is_next), None)
 
     def end(self, caller: Caller, why: str) -> None:
-        """Close a caller's connection and report it to on_ended."""
+        """Close a pending connection, and call `on_rejected`."""
         if caller in self._waiting.get(caller.pnn, ()):
             self._forget(caller)
             caller.connection.close()
             self._on_ended(caller, why)
 
     def close(self, caller: Caller) -> None:
-        """Close a caller's connection without a report."""
+        """Close a pending connection without a callback."""
         if caller in self._waiting.get(caller.pnn, ()):
             self._forget(caller)
             caller.connection.close()
 
     def drop(self, pnn: int) -> None:
-        """Close all callers of one node, without a report."""
+        """Close all pending connections of one node, without a callback."""
         for caller in self.of(pnn):
             self.close(caller)
 
     def stop(self) -> None:
-        """Close all."""
+        """Close all pending connections."""
         for pnn in list(self._waiting):
             self.drop(pnn)
 
@@ -194,7 +194,7 @@ def _is_closed(connection: socket.socket) -> bool:
 
 
 def why_not_of(head: bytes, pnn: int) -> str:
-    """Say why these first bytes are not a packet of this node; empty if they are one."""
+    """Return why these bytes are not a packet header from node pnn; "" if they are."""
     try:
         header = peek_header(head)
     except ProtocolError as error:
@@ -203,5 +203,5 @@ def why_not_of(head: bytes, pnn: int) -> str:
         return "it does not send packets of a node"
     # A call that is forwarded from node to node keeps the srcnode of the node that sent it first.
     if header.srcnode != pnn and header.operation != Operation.REQ_CALL:
-        return f"it speaks as node {header.srcnode}"
+        return f"it claims to be node {header.srcnode}"
     return ""

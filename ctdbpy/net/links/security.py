@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Decides which links are to be secure, and with which key."""
+"""Decides which links use TLS, and with which key."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ctdbpy.wire.link_security import LinkSecurity, LinkStates, key_ids_text, pa
 class Security:
     """The cluster keys of this node, and the setting `link security`.
 
-    own: this node's number and address. on_states(states): called when the set of secure links changes.
+    own: this node's pnn and address. on_states(states): called when the set of TLS links changes.
     """
 
     def __init__(
@@ -40,7 +40,7 @@ class Security:
 
     @property
     def is_required(self) -> bool:
-        """True if no link may be plain."""
+        """True if unencrypted links are refused."""
         return self.setting is LinkSecurity.REQUIRE
 
     def use(self, keys: Iterable[ClusterKey]) -> None:
@@ -50,22 +50,19 @@ class Security:
     # -- connecting -------------------------------------------------------------------------
 
     def is_wanted(self, peer: Peer) -> bool:
-        """True if the next connection to a node is to be secure."""
+        """True if the next connection to a node should use TLS."""
         return self.is_required or (
             bool(self.keys)
-            # An older release takes a handshake for the beginning of a long packet, and waits for the rest.
+            # An older release mistakes a ClientHello for the start of a long packet, and waits for the rest.
             and (self.shares_key(peer) or (peer.key_ids is None and self.setting is LinkSecurity.PREFER))
         )
 
     async def dial(self, peer: Peer) -> tuple[socket.socket, TlsConnection]:
-        """Connect to a node securely. Raises HandshakeError and OSError."""
+        """Connect to a node with TLS. Raises HandshakeError and OSError."""
         return await dial_securely(self._own, (peer.pnn, peer.address), self._port, self._keys_for(peer))
 
     async def dial_next(self, peer: Peer) -> tuple[socket.socket, TlsConnection]:
-        """Make a secure connection on which this node's direction of the present link can continue.
-
-        Raises HandshakeError and OSError.
-        """
+        """Open a TLS connection to replace the link's outgoing one. Raises HandshakeError and OSError."""
         connection, tls = await dial_securely(
             self._own, (peer.pnn, peer.address), self._port, self._keys_for(peer), is_next=True
         )
@@ -77,25 +74,25 @@ class Security:
         return connection, tls
 
     def _keys_for(self, peer: Peer) -> tuple[tuple[str, bytes], ...]:
-        """This node's keys that a node has, too, in their order. All of them if that is not known."""
+        """The keys shared with a peer, in order of preference; all keys if none is known to be shared."""
         return tuple(key for key in self.keys if key[0] in (peer.key_ids or ())) or self.keys
 
     def failed(self, peer: Peer, why: str) -> None:
-        """No secure connection to a node can be made. Try a plain one at once, if that is allowed."""
+        """After a failed handshake, retry at once without TLS, if that is allowed."""
         if self.is_required:
             self.refuse(peer, why)
             return
         peer.key_ids, peer.next_try_s = (), 0.0
-        self._sayings.say(f"the link to node {peer.pnn} at {peer.address} is plain: {why}")
+        self._sayings.say(f"the link to node {peer.pnn} at {peer.address} is unencrypted: {why}")
 
-    # -- what nodes know of each other --------------------------------------------------------
+    # -- exchanging key ids -------------------------------------------------------------------
 
     def key_ids(self) -> bytes:
-        """What other nodes are told about the keys of this one."""
+        """This node's key ids, encoded for its peers."""
         return key_ids_text(key_id for key_id, _secret in self.keys)
 
     def hear_keys(self, peer: Peer, data: bytes) -> None:
-        """A node says which cluster keys it has."""
+        """Handle a node's list of its cluster key ids."""
         peer.key_ids = parse_key_ids(data)
         if self.keys and peer.key_ids and not self.shares_key(peer):
             theirs, ours = ", ".join(peer.key_ids), ", ".join(key_id for key_id, _secret in self.keys)
@@ -109,7 +106,7 @@ class Security:
         return any(key_id in (peer.key_ids or ()) for key_id, _secret in self.keys)
 
     def refuse(self, peer: Peer, why: str = "") -> None:
-        """Note why there is no link with a node while plain ones are not allowed."""
+        """Record and log that a link is refused because TLS is required."""
         why = why or (SPEAKS_PLAINLY if self.keys else "this node has no cluster key")
         peer.insecure = why
         self._sayings.say(
@@ -118,7 +115,7 @@ class Security:
         )
 
     def show(self, peers: Iterable[Peer]) -> None:
-        """Report which links are secure, if that has changed."""
+        """Call `on_states` if the security of any link has changed."""
         peers = sorted(peers, key=lambda peer: peer.pnn)
         states = LinkStates(
             self.setting,

@@ -24,7 +24,7 @@ class TcpInfo(NamedTuple):
     probes: int
     options: int
     snd_mss: int
-    #: Segments that have arrived behind one that is missing.
+    #: Segments acknowledged by SACK.
     sacked: int
     rtt_us: int
     total_retrans: int
@@ -43,7 +43,7 @@ class TcpInfo(NamedTuple):
 
 
 def tcp_info(fd: int) -> TcpInfo:
-    """Ask about a connection. All fields are 0 if it has ended, or if `fd` is -1."""
+    """Read TCP_INFO. All fields are 0 if the connection is closed, or if `fd` is -1."""
     data = b""
     if fd >= 0:
         connection = socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, fd)
@@ -57,6 +57,6 @@ def tcp_info(fd: int) -> TcpInfo:
 
 
 def unanswered(fd: int) -> int:
-    """Number of times in a row that the kernel has asked the other machine for an answer and got none."""
+    """Number of consecutive retransmissions or probes that the peer has not acknowledged."""
     info = tcp_info(fd)
     return max(info.retransmits, info.probes)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# TLS 1.3 with a shared key, as the wait loop uses it after the handshake: without Python and without sockets.
+# TLS 1.3 with a pre-shared key, as the poller uses it after the handshake: without Python and sockets.
 # Other modules call these functions through the compiled module, so that only it needs libssl.
 
 from libc.stdint cimport uint64_t
@@ -32,14 +32,14 @@ cdef struct Tls:
     # Received bytes that OpenSSL has not read yet.
     const char *given
     size_t given_bytes
-    # It has asked for more than there was.
+    # OpenSSL has tried to read beyond the input.
     cbool is_starved
     # Encrypted bytes that have not been sent yet: from `out_start` to `out_end`.
     char *out
     size_t out_start, out_end, out_room
-    # The other side was told that the connection ends.
+    # close_notify has been queued.
     cbool is_closed
-    # Records encrypted with the present key, and how many one key may encrypt.
+    # Records encrypted with the current key, and the limit per key.
     uint64_t records
     uint64_t records_a_key
     # -- only for the handshake
@@ -49,27 +49,27 @@ cdef struct Tls:
     int used
     unsigned int own, other
     char identity[IDENTITY_BYTES]
-    # This connection continues one direction of a link that is up.
+    # This connection replaces one direction of an established link.
     cbool is_next
     int fault
 
-# Have TLS read these bytes, which must stay valid until `tls_open` has returned 0 or less.
+# Set the input. It must stay valid until `tls_decrypt` has returned 0 or less.
 cdef void tls_give(Tls *tls, const char *data, size_t n) noexcept nogil
-# Decrypt one record into `room`, which has n bytes. Returns their number, or one of the results above.
+# Decrypt one record into a buffer of n bytes. Returns its length, or one of the results above.
 cdef ssize_t tls_open(Tls *tls, char *room, size_t n) noexcept nogil
 # Encrypt n bytes, to be sent from `tls_unsent`. False if that is impossible.
 cdef cbool tls_seal(Tls *tls, const char *data, size_t n) noexcept nogil
 # The encrypted bytes that wait to be sent. `tls_sent` removes the first n of them.
 cdef size_t tls_unsent(Tls *tls, char **data) noexcept nogil
 cdef void tls_sent(Tls *tls, size_t n) noexcept nogil
-# Tell the other side that the connection ends here. The bytes to be sent follow what is unsent.
+# Append close_notify to the unsent bytes.
 cdef void tls_close(Tls *tls) noexcept nogil
 cdef void tls_free(Tls *tls) noexcept nogil
 
 cdef class TlsConnection:
     cdef Tls *tls
     cdef readonly bint is_done
-    # Hand over the state to the caller, which must end it with `tls_free`.
+    # Transfer the state to the caller, which must release it with `tls_free`.
     cdef Tls *take(self) except NULL
     cdef Tls *need(self) except NULL
     cdef failure(self, int reason)

@@ -4,12 +4,11 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """TLS 1.3 between two nodes that have the same cluster key, without sockets: bytes in, bytes out.
 
-The key is an external PSK, so there are no certificates and no dates. X25519 makes the secret of each
-connection, so a key that is stolen later opens no recorded traffic. The PSK's identity is `ID FROM TO`: the
-key and the numbers of both nodes. A node accepts it only from FROM's address and only for itself, so nobody
-can send back to a node what that node has sent.
+The key is an external PSK, so there are no certificates to expire. X25519 provides forward secrecy. The PSK
+identity is `ID FROM TO`: the key id and both pnns. A node accepts it only from FROM's address and only if it
+is TO, which prevents reflection attacks.
 
-`TlsConnection` makes the handshake. Afterwards the wait loop uses the functions of tls.pxd.
+`TlsConnection` performs the handshake. Afterwards the poller uses the functions of tls.pxd.
 """
 
 from libc.stdint cimport uint64_t
@@ -108,12 +107,12 @@ cdef enum:
     RECORD_BYTES = 16384
     FAULT_NO_KEY = 1     # no PSK was offered
     FAULT_KEY = 2        # this node does not have that key
-    FAULT_NODES = 3      # the key is known, the numbers of the nodes are others
+    FAULT_NODES = 3      # the key is known, but the pnns do not match
 
-# RFC 8446, 5.5: after 2^24.5 records AES-GCM is less safe than it should be.
+# RFC 8446, 5.5: one AES-GCM key may encrypt at most 2^24.5 records.
 RECORDS_A_KEY = 1 << 24
 
-# TLS_AES_128_GCM_SHA256, as in a hello.
+# Wire value of TLS_AES_128_GCM_SHA256.
 cdef const unsigned char *SUITE = b"\x13\x01"
 cdef SSL_CTX *clients = NULL
 cdef SSL_CTX *servers = NULL
@@ -121,9 +120,9 @@ cdef BIO_METHOD *pipe = NULL
 
 
 class HandshakeError(HostError):
-    """The other end did not prove that it is the node that it should be.
+    """The peer did not authenticate as the expected node.
 
-    is_key_unknown: it does not have this key, but may have another one of this node.
+    is_key_unknown: the peer lacks this key, but may have another of this node's keys.
     """
 
     def __init__(self, text, *, is_key_unknown=False):
@@ -173,7 +172,7 @@ cdef long bio_command(BIO *bio, int what, long number, void *data) noexcept nogi
 
 
 cdef SSL_SESSION *session_of(SSL *ssl, Key *key) noexcept nogil:
-    """The key in the form in which OpenSSL takes it. NULL without memory."""
+    """Wrap a key in an SSL_SESSION, as OpenSSL's PSK callbacks require. NULL if memory runs out."""
     cdef SSL_SESSION *session = SSL_SESSION_new()
     if session != NULL and not (
         SSL_SESSION_set1_master_key(session, key.secret, SECRET_BYTES)
@@ -187,7 +186,7 @@ cdef SSL_SESSION *session_of(SSL *ssl, Key *key) noexcept nogil:
 
 cdef int offer_key(SSL *ssl, const EVP_MD *md, const unsigned char **identity, size_t *n,
                    SSL_SESSION **session) noexcept nogil:
-    """The client's callback: name its key."""
+    """Client callback: supply the PSK and its identity."""
     cdef Tls *tls = <Tls *>SSL_get_app_data(ssl)
     session[0] = session_of(ssl, &tls.keys[0])
     identity[0] = <const unsigned char *>tls.identity
@@ -196,7 +195,7 @@ cdef int offer_key(SSL *ssl, const EVP_MD *md, const unsigned char **identity, s
 
 
 cdef int find_key(SSL *ssl, const unsigned char *identity, size_t n, SSL_SESSION **session) noexcept nogil:
-    """The server's callback: look for the key that the client names. Without one, OpenSSL refuses the client."""
+    """Server callback: look up the client's PSK. If there is none, OpenSSL refuses the client."""
     cdef Tls *tls = <Tls *>SSL_get_app_data(ssl)
     cdef char wanted[IDENTITY_BYTES]
     cdef int i, length, is_next
@@ -266,12 +265,12 @@ cdef void tls_give(Tls *tls, const char *data, size_t n) noexcept nogil:
 
 cdef ssize_t tls_open(Tls *tls, char *room, size_t n) noexcept nogil:
     cdef size_t got = 0
-    # OpenSSL reads no further than it has to. So nothing is left in it when all bytes are read.
+    # OpenSSL does not read ahead, so it has nothing buffered once the input is consumed.
     if tls.given_bytes == 0:
         return TLS_NEEDS_MORE
     if SSL_read_ex(tls.ssl, room, n, &got):
         return <ssize_t>got
-    # SSL_get_error would say the same, but also look at the errors of other users of OpenSSL.
+    # SSL_get_error would also see errors that other OpenSSL users left in this thread's queue.
     if tls.is_starved:
         return TLS_NEEDS_MORE
     return TLS_CLOSED if SSL_get_shutdown(tls.ssl) & SSL_RECEIVED_SHUTDOWN else TLS_BROKEN
@@ -307,7 +306,7 @@ cdef void tls_free(Tls *tls) noexcept nogil:
     if tls == NULL:
         return
     SSL_free(tls.ssl)
-    # Errors stay with the thread. The next user of OpenSSL in it must not take them for its own.
+    # The error queue is per thread. Do not leave our errors to its next user.
     ERR_clear_error()
     free(tls.out)
     OPENSSL_cleanse(tls, sizeof(Tls))
@@ -321,8 +320,8 @@ cdef class TlsConnection:
     """One end of a connection between the nodes `own` and `other`.
 
     keys: (id, derived secret) of each key. A client offers the first one, a server accepts all.
-    is_next: a client wants to continue one direction of a link that is up. A server sees it in `is_next`.
-    records_a_key: after so many records the sender replaces the key of the connection.
+    is_replacement: the client wants to replace one direction of an established link with this connection.
+    records_per_key: the sender does a key update after this many records.
     """
 
     def __init__(self, keys, unsigned int own, unsigned int other, *, bint is_client, bint is_next=False,
@@ -341,7 +340,7 @@ cdef class TlsConnection:
         for key_id, secret in keys[:KEYS_MAX]:
             name = key_id.encode("ascii")
             if len(name) != ID_LETTERS or len(secret) != SECRET_BYTES:
-                raise ValueError("a key has another size")
+                raise ValueError("a key has the wrong size")
             memcpy(self.tls.keys[self.tls.number_of_keys].id, <char *>name, ID_LETTERS)
             memcpy(self.tls.keys[self.tls.number_of_keys].secret, <char *>secret, SECRET_BYTES)
             self.tls.number_of_keys += 1
@@ -384,18 +383,18 @@ cdef class TlsConnection:
 
     @property
     def is_next(self):
-        """True if this connection continues one direction of a link that is up."""
+        """True if this connection replaces one direction of an established link."""
         return self.need().is_next
 
     def shake(self, bytes data not None):
-        """Continue the handshake with these bytes of the other end, at first with none.
+        """Advance the handshake with bytes from the peer; pass b"" at first.
 
-        Returns how many of them it took; the rest comes after the handshake. `unsent` then has the answer,
-        also after an error. Raises HandshakeError.
+        Returns the number of bytes consumed; the rest is application data. `pop_output` then has the
+        response, also after an error. Raises HandshakeError.
         """
         cdef Tls *tls = self.need()
         cdef int done, error, reason
-        # SSL_get_error would take an older error, perhaps of another user, for one of this connection.
+        # SSL_get_error would mistake a stale error in the queue for one of this connection.
         ERR_clear_error()
         tls_give(tls, data, len(data))
         done = SSL_do_handshake(tls.ssl)
@@ -427,7 +426,7 @@ cdef class TlsConnection:
             return HandshakeError("it has a cluster key that this node does not have")
         if tls.fault == FAULT_NODES:
             return HandshakeError(
-                "it has the cluster key, but other numbers of nodes: do all nodes files number the nodes alike?"
+                "it has the cluster key, but different node numbers: do all nodes files number the nodes alike?"
             )
         return HandshakeError("it has no cluster key")
 
@@ -442,18 +441,18 @@ cdef class TlsConnection:
     def seal(self, bytes data not None):
         """Encrypt these bytes; returns all that is to be sent."""
         if not tls_seal(self.need(), data, len(data)):
-            raise HostError("cannot encrypt what is sent to a node: OpenSSL refuses")
+            raise HostError("cannot encrypt data for a node: OpenSSL failed")
         return self.unsent()
 
     def close(self):
-        """Return the bytes that tell the other end that this connection ends here."""
+        """Return the bytes of a close_notify alert."""
         tls_close(self.need())
         return self.unsent()
 
     def open(self, bytes data not None):
-        """Decrypt what these bytes complete.
+        """Return the plaintext of all records that are now complete.
 
-        Raises HostError if nothing precedes the end of the connection, or forged bytes.
+        Raises HostError if there is none, and the peer has closed or the data fails authentication.
         """
         cdef char room[RECORD_BYTES]
         cdef ssize_t got
@@ -466,5 +465,5 @@ cdef class TlsConnection:
             taken.append(<bytes>room[:got])
         tls_give(self.tls, NULL, 0)
         if got != TLS_NEEDS_MORE and not taken:
-            raise HostError("closed by the other side" if got == TLS_CLOSED else "its bytes are not genuine")
+            raise HostError("closed by the other side" if got == TLS_CLOSED else "TLS record failed authentication")
         return b"".join(taken)

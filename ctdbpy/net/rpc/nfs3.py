@@ -22,7 +22,7 @@ _MNT, _LOOKUP, _CREATE, _UNLOCK, _NM_LOCK = 1, 3, 8, 4, 22
 
 
 class LockStatus(IntEnum):
-    """GRACE: the server accepts only reclaims in a grace period, and only new locks outside of one."""
+    """NLM status. GRACE refuses a new lock during the grace period, and a reclaim outside of it."""
 
     GRANTED = 0
     DENIED = 1
@@ -46,7 +46,7 @@ class Lock:
 class Client:
     """Calls a server on this host. Each method raises ServiceError, or OSError with the server's error.
 
-    A port that is None is asked from the port mapper. is_privileged: calls come from a port below 1024.
+    A port of None is looked up in the port mapper. is_privileged: calls come from a port below 1024.
     """
 
     address: str
@@ -96,7 +96,7 @@ class Client:
 
 
 def _checked(reply: Xdr) -> Xdr:
-    """Raise OSError for a status of NFS or MOUNT. The low ones are the same as in errno."""
+    """Raise OSError unless the NFS or MOUNT status is OK. Low status values equal errno values."""
     if status := reply.uint():
         raise OSError(status, os.strerror(status) if status <= errno.EMLINK else f"NFS status {status}")
     return reply

@@ -63,7 +63,7 @@ class Service:
 
 
 class RefusalError(ServiceError):
-    """The called program has answered, but not with a result."""
+    """The server has replied with an RPC error."""
 
 
 class VersionError(RefusalError):
@@ -139,8 +139,8 @@ def call(
 ) -> Xdr:
     """Call a procedure and return its result.
 
-    source: this host's address to call from. The call then comes from a privileged port, as status monitors
-    expect of each other. Raises ServiceError with the program, the address and the reason.
+    source: local address to call from, with a privileged port, as statd expects of its peers. Raises
+    ServiceError with the program, the address and the reason.
     """
     deadline_s = time.monotonic() + timeout_s
     kind: type[ServiceError] = ServiceError
@@ -187,10 +187,7 @@ def port_of(address: str, service: Service, transport: str, *, timeout_s: float)
 
 
 def register(service: Service, transport: str, address: str, port: int, *, timeout_s: float) -> None:
-    """Register a service's port at this host's port mapper, in place of an earlier one.
-
-    Raises ServiceError.
-    """
+    """Register a service with the local port mapper, replacing any old entry. Raises ServiceError."""
     deadline_s = time.monotonic() + timeout_s
     place = opaque(f"{address}.{port >> 8}.{port & 255}".encode())
     mapping = uint(service.program) + uint(service.version) + opaque(transport.encode()) + place + opaque(b"")
@@ -245,7 +242,7 @@ def decode_reply(xid: int, data: bytes) -> Xdr | None:
     reply.opaque()
     status = reply.uint()
     if status != 0:
-        # If the program is not served, another one has answered.
+        # PROG_UNAVAIL means that some other service owns the port.
         kind = {_NO_PROGRAM: ServiceError, _NO_VERSION: VersionError}.get(status, RefusalError)
         raise kind(_ACCEPT_ERRORS.get(status, f"status {status}"))
     return reply
@@ -320,7 +317,7 @@ def _read(connection: socket.socket, size: int, deadline_s: float) -> bytes:
 
 
 def _over_udp(connection: socket.socket, xid: int, message: bytes, deadline_s: float) -> Xdr:
-    """Send the call again after 0.3 s, 0.6 s …: datagrams get lost, and a refusing server may be starting."""
+    """Retransmit after 0.3 s, 0.6 s …: datagrams get lost, and a refusing server may be starting."""
     pause_s = _UDP_FIRST_PAUSE_S
     while True:
         with _nobody_there():
@@ -339,7 +336,7 @@ def _over_udp(connection: socket.socket, xid: int, message: bytes, deadline_s: f
 
 @contextmanager
 def _nobody_there() -> Iterator[None]:
-    """Ignore errors that say that nothing listens there: the server may answer the next datagram."""
+    """Ignore ICMP unreachable errors: the server may answer the next datagram."""
     try:
         yield
     except TimeoutError:

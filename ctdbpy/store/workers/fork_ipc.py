@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Messages between the daemon and the fork server, in native byte order on a stream socket.
 
-The daemon gives each process a number. An order to start one carries its end of a socket pair.
+The daemon assigns each child an id. A command to start one passes the child's end of a socket pair.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ import struct
 from enum import IntEnum
 from typing import Final
 
-#: Number of the process, and an `Order`.
+#: Child id and a `ForkCommand`.
 ORDER: Final = struct.Struct("=QI")
-#: Number of the process that was started, and its pid.
+#: Reply: child id and pid.
 STARTED: Final = struct.Struct("=QI")
 
 

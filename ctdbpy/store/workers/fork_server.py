@@ -4,8 +4,8 @@
 A forked process is ready in a millisecond and shares most of its memory. A new interpreter takes 40 ms and
 7 MB, while a client waits. The daemon cannot fork itself: it has the databases open, and its memory locked.
 
-The daemon starts it as `python -m ctdbpy.store.workers.fork_server FD`; `fork_orders` describes the messages. It ends
-when the socket closes or the daemon ends, and its children end with it.
+The daemon starts it as `python -m ctdbpy.store.workers.fork_server FD`; `fork_ipc` describes the messages. It
+exits, together with its children, when the socket closes or the daemon exits.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from ctdbpy.store.workers.fork_ipc import ORDER, STARTED, Order
 from ctdbpy.store.workers.pdeathsig import die_with_parent, set_name
 
 _PROGRAMS = {Order.WORKER: worker.run, Order.WAITER: waiter.run}
-#: How often to look whether killed children have ended.
+#: Poll interval for reaping killed children.
 _REAP_S = 0.05
 
 
 class ForkServer:
-    """Carries out the daemon's orders."""
+    """Starts and kills children on the daemon's command."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
-        #: Pids by the daemon's numbers. A child is reaped only after KILL, so no other process gets its pid.
+        #: Pids by child id. A child is reaped only after KILL, so that its pid cannot be reused earlier.
         self._pids: dict[int, int] = {}
         self._killed: list[int] = []
 
@@ -91,7 +91,7 @@ class ForkServer:
 def main() -> None:
     """Serve the socket whose descriptor is the only argument."""
     connection = waiter.from_daemon()
-    # The daemon closes the socket when it needs this process no more.
+    # The daemon stops this process by closing the socket.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     # libtdb forks to find this out. The children inherit the result.
     robust_mutexes_supported()

@@ -30,10 +30,9 @@ class WrongState(StoreError):
 
 
 class Session:
-    """One database, and the state in which earlier jobs have left it: frozen or not, in a transaction or not.
+    """Runs jobs on one database, and tracks whether it is frozen and in a transaction.
 
-    The session does not freeze the database, which means waiting for other processes. Its owner
-    does, and calls `frozen`.
+    Freezing may block on other processes, so the caller does it, and then calls `mark_frozen`.
     """
 
     def __init__(self, tdb: Tdb, database: Database) -> None:
@@ -41,8 +40,8 @@ class Session:
         self.database = database
         self.is_frozen = database.is_frozen
         self.in_transaction = False
-        # libtdb has begun the transaction. It copies the table of chains for that, so this waits
-        # for the first change: many databases stay empty in a recovery.
+        # True once libtdb's transaction has started. Starting copies the hash table, so it is deferred until
+        # the first change: many databases stay empty in a recovery.
         self._is_started = False
         # Content of a TDB in memory before its transaction. libtdb has no transactions for these.
         self._before: dict[bytes, bytes] = {}
@@ -53,11 +52,11 @@ class Session:
 
     @property
     def before(self) -> dict[bytes, bytes] | None:
-        """Content that a TDB in memory gets back if its open transaction is cancelled; else None."""
+        """The content to which an in-memory TDB rolls back; None outside a transaction."""
         return self._before if self.in_transaction else None
 
     def frozen(self) -> bytes:
-        """The owner has got all locks. Returns the answer to FREEZE."""
+        """Note that the caller has acquired all locks. Returns the reply to FREEZE."""
         self.is_frozen = True
         if not self.database.is_volatile or self.in_transaction:
             return b""
@@ -65,10 +64,7 @@ class Session:
         return EMPTY_COPY if is_empty else b""
 
     def perform(self, task: Task) -> Generator[bytes, None, bytes]:
-        """Execute a job: yield the parts of its answer and return the end (see `jobs`).
-
-        Raises StoreError, ProtocolError.
-        """
+        """Yield a job's partial replies, and return the last. Raises StoreError, ProtocolError."""
         match task:
             case jobs.Traverse():
                 owner = None if task.owner == jobs.NO_OWNER else task.owner
@@ -140,7 +136,7 @@ class Session:
             return merge.add_own(self.tdb, task.pnn, starts)
 
     def _spread(self, task: jobs.Spread) -> Generator[bytes, None, bytes]:
-        """Return each buffer before storing it here, so that the other nodes store it at the same time."""
+        """Yield each buffer before storing it here, so that the other nodes store it in parallel."""
         self._need_transaction("spread")
         merge, self._merge = self._merge, None
         if merge is None:
@@ -169,8 +165,7 @@ class Session:
 
     def _walk(self, walk: bulk.Walk) -> Generator[bytes, None, bytes]:
         if not (self.is_frozen or self.database.is_volatile):
-            # Read everything at once. Otherwise a commit during this walk, which may take long,
-            # would be read in part.
+            # Read everything at once. Otherwise a slow scan could see half of a concurrent commit.
             walk.at_once()
         if are_empty(starts := self._chain_starts()):
             return jobs.pack_count(0)
@@ -256,7 +251,7 @@ class Session:
         self.is_frozen = False
 
     def _chain_starts(self) -> bytes | None:
-        """Which chains are empty; None if the file cannot tell that now."""
+        """The result of `chain_starts`; None unless the file is frozen and has no pending changes."""
         if not self.is_frozen or self.tdb.is_in_memory or self._is_started:
             return None
         return chain_starts(self.tdb)
@@ -283,7 +278,7 @@ def _mark(tdb: Tdb) -> Iterator[None]:
 
 
 def status_of(error: Exception) -> int:
-    """The errno that answers a job which failed with this error."""
+    """The errno to report for a job that failed with this error."""
     match error:
         case bulk.RecordRefused():
             return errno.EEXIST

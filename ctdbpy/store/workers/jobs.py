@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Bulk jobs on one database and how they travel between the daemon and a worker process.
+"""Bulk jobs on one database, and their encoding between the daemon and a worker process.
 
 Request, native byte order:
 
@@ -17,13 +17,13 @@ Request, native byte order:
     VACUUM_SCAN                     u32 pnn   u32 chunk limit
     the others                      -
 
-Answer: u32 length, u32 job id, i32 status (an errno), u32 last, data. Parts of an answer come with
-last = 0; the end has last = 1 and carries a text when status is not 0, otherwise
+Reply: u32 length, u32 job id, i32 status (an errno), u32 last, data. Partial replies have last = 0. The final
+one has last = 1, and carries an error text if status is not 0. Otherwise the data is:
 
-    kind                            parts                            end
+    kind                            partial replies                  final reply
     TRAVERSE, VACUUM_SCAN           back-to-back rec_data            u32 number of records
     PULL, SPREAD                    one rec_buffer each              u32 number of records
-    GATHER, MERGE                   -                                u32 number of records taken in
+    GATHER, MERGE                   -                                u32 number of records added
     PUSH                            -                                u32 number of records, then for each key
                                                                      to schedule for deletion: u32 length, key
     both UPDATEs                    -                                u32 number of records stored
@@ -31,7 +31,7 @@ last = 0; the end has last = 1 and carries a text when status is not 0, otherwis
     FREEZE                          -                                `EMPTY_COPY` or nothing
     DIGEST                          -                                u64 sequence number, u64 digest
     KEEP                            -                                path of the new file
-    FREE_AREAS                      -                                u32 number of free areas
+    FREELIST_SIZE                   -                                u32 length of the free list
     the others                      -                                -
 
 Status: EEXIST record refused by its rsn, EPROTO malformed buffer, EIO libtdb failed, EINVAL not in this state
@@ -69,7 +69,7 @@ ON_THE_WAY_BYTES: Final = 4 << 20
 
 NO_OWNER: Final = 0xFFFFFFFF
 
-# Linux' number, for which the socket module has no name.
+# The socket module lacks this Linux constant.
 _SO_SNDBUFFORCE: Final = 32
 
 _VOLATILE: Final = 1
@@ -161,7 +161,7 @@ class _Buffer:
         return self.head() + self.buffer
 
     def head(self) -> bytes:
-        """What comes before the buffer."""
+        """The packed fields that precede the buffer."""
         return _STORE.pack(self.pnn, len(self.lmasters)) + _pack_map(self.lmasters)
 
 
@@ -243,7 +243,7 @@ class Digest:
 
 @dataclass(frozen=True, slots=True)
 class Keep:
-    """Write the database as it was before an open transaction, or a rec_buffer, to a kept copy."""
+    """Save a rec_buffer, or the database as it was before the open transaction (see `kept_copies`)."""
 
     kind: ClassVar[Kind] = Kind.KEEP
     stem: str
@@ -302,7 +302,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A part of a job's answer, or its end."""
+    """A partial or final reply to a job."""
 
     job_id: int
     status: int
@@ -316,7 +316,7 @@ class Answer:
 
     @property
     def count(self) -> int:
-        """Number of records, of a last answer that carries one. Raises ProtocolError."""
+        """The record count in a final reply. Raises ProtocolError."""
         return int(_unpack(_U32, self.data)[0])
 
     @property
@@ -351,17 +351,17 @@ def widen(connection: socket.socket) -> None:
 
 
 def pack_count(count: int, scheduled: list[bytes] | tuple[bytes, ...] = ()) -> bytes:
-    """End of an answer that counts records."""
+    """Pack a final reply with a record count."""
     return _U32.pack(count) + b"".join(_U32.pack(len(key)) + key for key in scheduled)
 
 
 def pack_counts(records: int, with_data: int) -> bytes:
-    """End of COUNT's answer."""
+    """Pack the final reply to COUNT."""
     return _COUNTS.pack(records, with_data)
 
 
 def take_request(received: bytearray) -> Request | None:
-    """Remove the first request from what was received; None while it is incomplete. Raises ProtocolError."""
+    """Remove the first request from the buffer; None if it is incomplete. Raises ProtocolError."""
     frame = _take_frame(received, _REQUEST.size)
     if frame is None:
         return None
@@ -379,7 +379,7 @@ def take_request(received: bytearray) -> Request | None:
 
 
 def take_answer(received: bytearray) -> Answer | None:
-    """Remove the first answer from what was received; None while it is incomplete. Raises ProtocolError."""
+    """Remove the first reply from the buffer; None if it is incomplete. Raises ProtocolError."""
     frame = _take_frame(received, _ANSWER.size)
     if frame is None:
         return None

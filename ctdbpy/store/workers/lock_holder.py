@@ -22,10 +22,10 @@ from ctdbpy.store.workers.waiter_ipc import ANSWER_SIZE, Op, WaitRequest, take_a
 
 
 class Holder:
-    """A waiter that works for this process. `socket` is readable if it has answered, or has ended."""
+    """A lock waiter that belongs to this worker. `socket` is readable when it has replied or exited."""
 
     def __init__(self, inherited: Iterable[Tdb | socket.socket]) -> None:
-        """Start it. It closes `inherited`: the worker's sockets, and each file that it will have to lock.
+        """Fork the child. It closes `inherited`: the worker's sockets, and each file that it will lock.
 
         libtdb opens a file only once per process. None of these files may have an open transaction.
         """
@@ -43,12 +43,12 @@ class Holder:
         theirs.close()
 
     def try_lock(self, tdb: Tdb) -> bool:
-        """Lock all chains of a file if that needs no waiting. Returns False otherwise."""
+        """Try to lock all chains of a file without blocking. Returns whether that succeeded."""
         self._send(Op.TRY_LOCKALL, tdb)
         return self._answer() == 0
 
     def begin_lock(self, tdb: Tdb) -> None:
-        """Wait for all chains of a file. Call `finish_lock` when `socket` is readable."""
+        """Start locking all chains of a file. Call `finish_lock` when `socket` is readable."""
         self._send(Op.LOCKALL, tdb)
 
     def finish_lock(self, tdb: Tdb) -> None:
@@ -70,7 +70,7 @@ class Holder:
         self._answer()
 
     def end(self) -> None:
-        """End the process, even if it waits for a lock."""
+        """Kill the process, even if it waits for a lock."""
         self.socket.close()
         os.kill(self.pid, signal.SIGKILL)
         os.waitpid(self.pid, 0)

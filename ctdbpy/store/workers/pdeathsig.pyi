@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Types of lifeline.pyx, where the function is described."""
+"""Types of pdeathsig.pyx, where the functions are described."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Names a helper process, and ends it when its parent ends, because it may hold locks for the parent."""
+"""prctl calls for helper processes: set the name, and die with the parent so that no lock outlives it."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ from ctdbpy.errors import StoreError
 def die_with_parent(int parent_pid):
     """Make the kernel kill this process when the thread that started it ends. Exit if the parent is gone.
 
-    This works even while the process waits for a lock. parent_pid: pid of the parent
-    that started this process.
+    This works even while the process is blocked on a lock.
     """
     if prctl(PR_SET_PDEATHSIG, <unsigned long>signal.SIGKILL) != 0:
         raise StoreError(f"cannot tie this process to its parent: {os.strerror(errno)}")

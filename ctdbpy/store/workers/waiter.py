@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The process that waits for a contended lock, so that the daemon need not.
 
-The fork server starts it; `python -m ctdbpy.store.workers.waiter FD` runs one alone. It has one end of a pair of
-stream sockets, and `lockwaits` describes the messages. A waiter takes locks on its own handles of the files,
-and holds them until it is told to release them. It ends when the socket closes or its parent ends, even while
-it waits. The kernel then releases its locks.
+The fork server starts it; `python -m ctdbpy.store.workers.waiter FD` runs one standalone. `waiter_ipc`
+describes the messages on its socket. A waiter acquires locks through its own TDB handles, and holds them
+until RELEASE. It exits when the socket closes or its parent exits, even while blocked. The kernel then
+releases its locks.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ctdbpy.store.whole_lock import WholeLock
 from ctdbpy.store.workers.pdeathsig import die_with_parent
 from ctdbpy.store.workers.waiter_ipc import Op, WaitAnswer, WaitRequest, take_request
 
-# Number of files kept open, or locked. The kernel releases at most 2,048 mutexes of a process that dies.
+# Limit of open or locked files. The kernel releases at most 2,048 robust mutexes of a process that dies.
 _OPEN_MAX = 512
 
 
@@ -89,7 +89,7 @@ class Waiter:
             tdb = None
         if tdb is None:
             if len(self._open) >= _OPEN_MAX:
-                # Close the file that has not been used for the longest time: used ones move to the end.
+                # Evict the least recently used file.
                 self._close(self._open.pop(next(path for path in self._open if path not in self._held)))
             tdb = Tdb.open(request.path, flags=request.tdb_flags, open_flags=os.O_RDWR)
         self._open[request.path] = tdb
@@ -114,7 +114,7 @@ def _identity(path: str) -> tuple[int, int]:
 
 
 def from_daemon() -> socket.socket:
-    """Return the socket whose descriptor is this program's argument, and end when its maker ends."""
+    """Return the socket whose descriptor is argv[1]. This process will die with the socket's creator."""
     # Ignore Ctrl-C in a terminal. The daemon handles it, and needs its helpers until it has finished.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     connection = socket.socket(fileno=int(sys.argv[1]))
@@ -134,7 +134,7 @@ def serve(connection: socket.socket) -> None:
 
 
 def run(connection: socket.socket) -> NoReturn:
-    """Be a waiter until the socket closes, then end this process."""
+    """Run a waiter until the socket closes, then exit."""
     try:
         serve(connection)
     except ConnectionError:

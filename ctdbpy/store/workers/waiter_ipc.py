@@ -68,7 +68,7 @@ class WaitAnswer(NamedTuple):
 
 
 def take_request(buffer: bytearray) -> WaitRequest | None:
-    """Remove the first request from what was received; None while it is incomplete. Raises ProtocolError."""
+    """Remove the first request from the buffer; None if it is incomplete. Raises ProtocolError."""
     if len(buffer) < 4:
         return None
     size = int.from_bytes(buffer[:4], "little" if _LITTLE else "big")
@@ -99,7 +99,7 @@ def take_request(buffer: bytearray) -> WaitRequest | None:
 
 
 def take_answer(buffer: bytearray) -> WaitAnswer | None:
-    """Remove the first answer from what was received; None while it is incomplete."""
+    """Remove the first reply from the buffer; None if it is incomplete."""
     if len(buffer) < ANSWER_SIZE:
         return None
     answer = WaitAnswer(*_ANSWER.unpack_from(buffer))

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The process that does bulk jobs, on its own handles of the database files.
 
-The fork server starts it; `python -m ctdbpy.store.workers.worker FD` runs one alone. It has one end of a pair of
-stream sockets, and `jobs` describes the messages. Jobs run one after the other. Only a FREEZE that waits for
-other programs lets jobs of other databases overtake it. Meanwhile it reports these programs in parts of its
-answer (`wire.lock_holders`). A STOP ends the running job after its current chunk, or removes a waiting one.
+The fork server starts it; `python -m ctdbpy.store.workers.worker FD` runs one standalone. `jobs` describes
+the messages on its socket. Jobs run in order, except that jobs for other databases overtake a blocked FREEZE.
+Such a FREEZE reports the blocking processes in partial replies (`wire.lock_holders`). STOP cancels the
+running job after its current chunk, or removes a queued one.
 
-The worker ends when the socket closes or the daemon ends. It also ends when it loses the process that keeps
-one of its databases frozen, because other programs may then have changed that database.
+The worker exits when the socket closes or the daemon exits. It also exits if a child that keeps a database
+frozen dies, because clients may then have changed that database.
 """
 
 from __future__ import annotations
@@ -32,8 +32,7 @@ from ctdbpy.store.workers.lock_holder import Holder
 from ctdbpy.store.workers.waiter import from_daemon
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
-# Bytes of requests that may wait here. More stays in the socket, so that the daemon
-# cannot send without limit.
+# Limit of queued request bytes. Further requests stay in the socket, as backpressure on the daemon.
 _WAITING_MAX = 4 << 20
 
 
@@ -57,7 +56,7 @@ class Poll:
     def __init__(self, connection: socket.socket) -> None:
         self.socket = connection
         self.running: int | None = None
-        #: Ids of jobs to stop that neither run nor wait here.
+        #: Ids from STOP requests that match no running or queued job. They may belong to a pending freeze.
         self.unknown: list[int] = []
         self._received = bytearray()
         self._waiting: deque[Request] = deque()
@@ -67,7 +66,7 @@ class Poll:
 
     @property
     def sockets(self) -> list[socket.socket]:
-        """The sockets to read requests from; none while enough requests wait here."""
+        """The sockets to read requests from; none while the queue is full."""
         return [self.socket] if self._size < _WAITING_MAX else []
 
     def next(self) -> Request | None:
@@ -86,7 +85,7 @@ class Poll:
     def check(self, *, block: bool) -> None:
         """Read new requests.
 
-        Raises Stopped if the running job is to end, EOFError if the daemon has closed the socket.
+        Raises JobCancelled if the running job was stopped, EOFError if the daemon has closed the socket.
         """
         if block or _readable(self.sockets, 0):
             data = self.socket.recv(1 << 20)
@@ -115,17 +114,17 @@ class Poll:
 
 
 class Worker:
-    """Runs the daemon's jobs and keeps sessions between them."""
+    """Runs the daemon's jobs, with one `JobRunner` per database."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._poll = Poll(connection)
         self._connection = connection
         self._sessions: dict[str, Session] = {}
-        #: Holds the locks of all databases that no client was using. It stays, with their files open.
+        #: Holds the locks of all uncontended databases. It lives on between freezes, with their files open.
         self._shared: Holder | None = None
         self._frozen: dict[str, Holder] = {}
         self._freezing: dict[str, Freezing] = {}
-        #: By path: when the daemon is told next which processes a FREEZE waits for.
+        #: By path: when to report next which processes block a FREEZE.
         self._reports_s: dict[str, float] = {}
 
     def run(self) -> None:
@@ -239,7 +238,7 @@ class Worker:
         return Holder([*sockets, *(each.tdb for each in sessions if not each.in_transaction)])
 
     def _settle(self, path: str) -> None:
-        """End a FREEZE that got its locks or failed. The jobs that waited for it go on."""
+        """Complete a FREEZE that got its locks or failed, and requeue the jobs that waited for it."""
         freezing = self._freezing.pop(path)
         status, data = 0, b""
         try:
@@ -296,7 +295,7 @@ def _readable(sockets: list[socket.socket], timeout_s: float | None) -> list[soc
 
 
 def run(connection: socket.socket) -> NoReturn:
-    """Be a worker until the socket closes, then end this process."""
+    """Run a worker until the socket closes, then exit."""
     status = 0
     widen(connection)
     try:

@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""The guard's loop over the UDP socket, the daemon's socket and the shared page. No Python, no allocation.
+"""Main loop of the guard, which exchanges heartbeats for the daemon. It uses no Python and no allocation.
 
 The order matters in three places:
 
 - The clock is read after a datagram was received, because silence is counted from then.
 - Received heartbeats are handled before the search for silent nodes.
-- This node's lease is written to the shared page before other nodes are told anything that lets them go on
-  without this node.
+- This node's lease is written to the shared page before any heartbeat is sent that allows other nodes to
+  take over.
 """
 
 from libc.errno cimport EAGAIN, EINTR, errno
@@ -39,7 +39,7 @@ cdef extern from "<sys/prctl.h>" nogil:
     int PR_SET_PDEATHSIG
 
 cdef enum:
-    # Kinds of orders, as ctdbpy.net.heartbeats.guard_ipc packs them.
+    # Kinds of commands, as ctdbpy.net.heartbeats.guard_ipc packs them.
     ORDER_PEERS = 1
     ORDER_GUARDED = 2
     ORDER_LIMITS = 3
@@ -48,7 +48,7 @@ cdef enum:
     ORDER_KEYS = 6
     ORDER_FAR = 7
     CARRY = 0xFE
-    # Room for the longest order: 256 peers of 24 bytes.
+    # Fits the longest command: 256 peers of 24 bytes.
     ORDER_BYTES = 16384
     DATAGRAMS_A_TURN = 512
     FRAME_BYTES = 68
@@ -56,11 +56,11 @@ cdef enum:
     CARRY_HEAD_BYTES = 12
     # The guard shows the daemon at least this often that it is alive.
     LOOK_US = 100000
-    # The watchdog is fed this often. Its time is at least ten times as long.
+    # The watchdog is fed this often. Its timeout is at least ten times as long.
     FEED_US = 500000
-    # With so many other nodes, waking for each heartbeat takes most of the guard's time. So when nothing has
-    # happened for CALM_AFTER_US, it reads them only CALM_READS times in an interval. A heartbeat that is read
-    # late only makes its sender count as alive for longer.
+    # With this many peers, waking for each heartbeat dominates the guard's CPU time. So after IDLE_AFTER_US
+    # without an event, it reads them only IDLE_READS times per interval. That is safe: a heartbeat that is
+    # read late only makes its sender count as alive for longer.
     MANY_PEERS = 8
     CALM_AFTER_US = 1000000
     CALM_READS = 4
@@ -83,7 +83,7 @@ cdef packed struct TellOrder:
     uint32_t needed
     uint32_t leader
     uint32_t generation
-    # Bit 0: `still`, bit 1: `keeps`, as in effects.TellGuard.
+    # Bit 0: `is_quiesced`, bit 1: `keeps_addresses`.
     uint32_t bits
 
 # An IPv4 or IPv6 address. The kernel reads the family from the first field.
@@ -114,7 +114,7 @@ cdef class Loop:
     cdef int watchdog_fd
     cdef int64_t fed_us
     cdef int64_t published_us
-    # The daemon can send heartbeats by node links.
+    # The daemon can tunnel heartbeats through node links.
     cdef cbool carries
     cdef LeasePage *page
     cdef object page_owner
@@ -123,9 +123,9 @@ cdef class Loop:
     cdef cbool is_broken
     cdef uint32_t highest
     cdef cbool has_many
-    # Heartbeats of nodes at another site are read at once: their times say how steady the line is.
+    # Heartbeats from another site are read at once, because their timing measures the WAN link's stability.
     cdef cbool has_far
-    # When the daemon last gave an order or got a notice.
+    # Time of the last command or notice.
     cdef int64_t news_us
     cdef Place places[PEERS]
     cdef char orders[ORDER_BYTES]
@@ -156,14 +156,11 @@ cdef class Loop:
         memset(self.places, 0, sizeof(self.places))
 
     def run(self):
-        """Run until the daemon has ended and the other nodes know.
-
-        Raises HostError after a malformed order.
-        """
+        """Run until the daemon has exited and the peers are notified. Raises HostError on a bad command."""
         with nogil:
             self.loop()
         if self.is_broken:
-            raise HostError("cannot understand the daemon's orders")
+            raise HostError("cannot decode the daemon's commands")
 
     cdef void loop(self) noexcept nogil:
         cdef pollfd fds[2]
@@ -222,7 +219,7 @@ cdef class Loop:
         store_looked(self.page, now_us)
 
     cdef void feed(self, int64_t now_us) noexcept nogil:
-        """Keep the watchdog from resetting this host, as long as the node can do no harm."""
+        """Feed the watchdog, as long as this node cannot cause a split brain."""
         if self.watchdog_fd >= 0 and now_us - self.fed_us >= FEED_US and self.heartbeats.c_may_feed(now_us):
             if write(self.watchdog_fd, b"\0", 1) == 1:
                 self.fed_us = now_us
@@ -242,7 +239,7 @@ cdef class Loop:
             if got < 0:
                 if errno == EAGAIN or errno == EINTR:
                     return
-                # The error belongs to a datagram that was sent before, so go on receiving.
+                # The error belongs to a datagram that was sent earlier, so keep receiving.
                 continue
             pnn = self.find(&source)
             if pnn < 0:
@@ -292,7 +289,7 @@ cdef class Loop:
     # -- the daemon ----------------------------------------------------------------------------
 
     cdef void carry_heartbeats(self) noexcept nogil:
-        """Give the daemon the heartbeats for node links. Those that it cannot take at once are dropped."""
+        """Pass heartbeats to the daemon for tunneling. They are dropped if its socket is backed up."""
         cdef uint32_t i, size
         cdef uint32_t head[3]
         if self.carries and self.frame_bytes == 0:
@@ -328,7 +325,7 @@ cdef class Loop:
             memmove(self.frames, &self.frames[put], self.frame_bytes)
 
     cdef cbool take_orders(self) noexcept nogil:
-        """Read and execute the daemon's orders. False if the daemon has ended."""
+        """Read and execute the daemon's commands. False if the daemon has exited."""
         cdef size_t at = 0, room = ORDER_BYTES - self.ordered
         cdef ssize_t got = recv(self.control_fd, &self.orders[self.ordered], room, MSG_DONTWAIT)
         cdef uint32_t length
@@ -369,7 +366,7 @@ cdef class Loop:
                               (told.bits & 2) != 0)
             self.was_told = True
         elif n >= 8 and numbers[0] == ORDER_KEYS and (n - 8) % sizeof(KeyEntry) == 0:
-            # If this fails, `Heartbeats.can_sign` has told why when the guard began.
+            # A failure was already logged at startup (`Heartbeats.can_sign`).
             self.heartbeats.c_set_keys(<const KeyEntry *>(order + 8), <uint32_t>((n - 8) // sizeof(KeyEntry)),
                                        numbers[1] != 0)
         elif n >= 4 and numbers[0] == ORDER_FAR:
