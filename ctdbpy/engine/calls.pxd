@@ -6,8 +6,8 @@ from libcpp cimport bool as cbool
 from libcpp.deque cimport deque
 from libcpp.vector cimport vector
 
-from ctdbpy.engine.engine_types cimport Db, Header, Pending, Queued
-from ctdbpy.engine.queues cimport Waiting
+from ctdbpy.engine.engine_types cimport Db, Header, PendingCall, QueuedPacket
+from ctdbpy.engine.queues cimport PacketQueues
 
 cdef enum:
     OP_REQ_CALL = 0
@@ -27,35 +27,36 @@ cdef enum CallId:
     CALL_FETCH = 0xFF000002
     CALL_FETCH_WITH_HEADER = 0xFF000003
 
-cdef class Calls(Waiting):
-    cdef vector[Pending] pending
+cdef class PendingCalls(PacketQueues):
+    cdef vector[PendingCall] pending
     cdef vector[uint32_t] pending_free
     cdef cbool fetch_collapse
-    cdef vector[uint8_t] doubts  # by key hash: how often the last known dmaster was wrong
-    cdef vector[uint8_t] far      # by pnn: the node is at another site; empty with a single site
+    cdef vector[uint8_t] miss_counts  # by key hash: how often the last known dmaster was wrong
+    cdef vector[uint8_t] remote      # by pnn: the node is at another site; empty with a single site
 
     cdef cbool collapse(self, Db *db, const char *key, uint32_t keylen, uint32_t client_id, const char *p,
                         size_t n) noexcept nogil
     cdef void send_call(self, Db *db, uint32_t dmaster, uint32_t client_id, const char *p, size_t n,
                         const char *key, uint32_t keylen) noexcept nogil
     cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen) noexcept nogil
-    cdef uint32_t whom_to_ask(self, Db *db, Pending *pending, uint32_t dmaster) noexcept nogil
-    cdef uint8_t *doubt(self, Pending *pending) noexcept nogil
-    cdef void learn(self, Pending *pending, uint32_t former) noexcept nogil
-    cdef void answer(self, uint32_t client_id, uint32_t reqid, uint32_t callid, int status, Header *header,
-                     const char *data, uint32_t datalen) noexcept nogil
-    cdef Pending *pending_of(self, uint32_t reqid) noexcept nogil
-    cdef Pending *pending_for(self, uint32_t reqid, Db *db, const char *key, uint32_t keylen) noexcept nogil
+    cdef uint32_t choose_target(self, Db *db, PendingCall *pending, uint32_t dmaster) noexcept nogil
+    cdef uint8_t *miss_counter(self, PendingCall *pending) noexcept nogil
+    cdef void update_misses(self, PendingCall *pending, uint32_t old_dmaster) noexcept nogil
+    cdef void answer_call(self, uint32_t client_id, uint32_t reqid, uint32_t callid, int status,
+                          Header *header, const char *data, uint32_t datalen) noexcept nogil
+    cdef PendingCall *find_pending(self, uint32_t reqid) noexcept nogil
+    cdef PendingCall *find_pending_for_key(self, uint32_t reqid, Db *db, const char *key,
+                                           uint32_t keylen) noexcept nogil
     cdef uint32_t waiters(self, Db *db, const char *key, uint32_t keylen) noexcept nogil
-    cdef void answer_pending(self, Pending *pending, int status, Header *header, const char *data,
+    cdef void answer_pending(self, PendingCall *pending, int status, Header *header, const char *data,
                              uint32_t datalen) noexcept nogil
     cdef void free_pending(self, uint32_t slot) noexcept nogil
     cdef void finish_pending(self, uint32_t reqid) noexcept nogil
-    cdef int reply_call(self, char *p, size_t n) noexcept nogil
-    cdef void reply_error(self, char *p, size_t n) noexcept nogil
-    cdef void take_copy(self, Db *db, const char *key, uint32_t keylen, Header *header, const char *data,
-                        uint32_t datalen) noexcept nogil
-    cdef void purge(self, deque[Queued] *queue, uint32_t client_id) noexcept nogil
+    cdef int handle_reply_call(self, char *p, size_t n) noexcept nogil
+    cdef void handle_reply_error(self, char *p, size_t n) noexcept nogil
+    cdef void store_readonly_copy(self, Db *db, const char *key, uint32_t keylen, Header *header,
+                                  const char *data, uint32_t datalen) noexcept nogil
+    cdef void purge(self, deque[QueuedPacket] *queue, uint32_t client_id) noexcept nogil
     cdef void restart_calls(self) noexcept nogil
     cdef void drop_calls(self, Db *db) noexcept nogil
     cdef void fail_waiting(self, uint32_t client_id, const char *p) noexcept nogil

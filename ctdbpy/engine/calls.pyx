@@ -18,27 +18,27 @@ from libcpp.deque cimport deque
 from libcpp.string cimport string
 
 from ctdbpy.engine.engine_types cimport (
-    CONN_CLIENT, Conn, Db, Header, Pending, Queued, hash64, load32, store32,
+    CONN_CLIENT, Conn, Db, Header, PendingCall, QueuedPacket, hash64, load32, store32,
 )
 from ctdbpy.engine.fields cimport (
     AT_BODY, AT_CALL_DB_ID, AT_CALL_FLAGS, AT_CALL_HOPCOUNT, AT_CALL_ID, AT_CALL_KEYLEN, AT_REPLY_DATALEN,
     AT_REPLY_STATUS, AT_REQID,
 )
-from ctdbpy.engine.queues cimport DONE, Waiting
+from ctdbpy.engine.queues cimport DONE, PacketQueues
 
 cdef enum:
     SLOT_BITS = 20
     SLOTS_MAX = 1 << SLOT_BITS
     SLOT_MASK = SLOTS_MAX - 1
-    TURN_MASK = (1 << (32 - SLOT_BITS)) - 1
-    DOUBTS = 4096
+    SERIAL_MASK = (1 << (32 - SLOT_BITS)) - 1
+    MISS_SLOTS = 4096
     # With this many misses, the lmaster is asked first. Randomly accessed records rarely reach it, because
     # they are usually still on their last known dmaster.
-    DOUBTED = 6
-    DOUBT_MAX = 7
+    MISS_THRESHOLD = 6
+    MISSES_MAX = 7
 
 
-cdef class Calls(Waiting):
+cdef class PendingCalls(PacketQueues):
     """The table of calls that wait for other nodes."""
 
     cdef cbool collapse(self, Db *db, const char *key, uint32_t keylen, uint32_t client_id, const char *p,
@@ -60,7 +60,7 @@ cdef class Calls(Waiting):
         client_id: the client that made the call; 0 if the engine itself did.
         """
         cdef uint32_t slot, flags = load32(p + AT_CALL_FLAGS)
-        cdef Pending *pending
+        cdef PendingCall *pending
         cdef Conn *conn
         cdef char *q
         if self.pending_free.size() > 0:
@@ -71,12 +71,12 @@ cdef class Calls(Waiting):
             self.pending.resize(slot + 1)
         else:
             if client_id != 0:
-                self.enqueue(&self.late, client_id, p, n)
-                self.replay_late()
+                self.enqueue(&self.retry_queue, client_id, p, n)
+                self.schedule_retry()
             return
         pending = &self.pending[slot]
         pending.used = True
-        pending.turn = (pending.turn + 1) & TURN_MASK
+        pending.serial = (pending.serial + 1) & SERIAL_MASK
         pending.client_id = client_id
         pending.db_id = db.db_id
         pending.start_us = self.now_us
@@ -91,7 +91,8 @@ cdef class Calls(Waiting):
         if self.fetch_collapse:
             self.keybuf.assign(key, keylen)
             db.in_flight[self.keybuf]
-        q = self.packet_to_node(self.whom_to_ask(db, pending, dmaster), OP_REQ_CALL, n, (pending.turn << SLOT_BITS) | slot, self.pnn)
+        q = self.begin_node_packet(self.choose_target(db, pending, dmaster), OP_REQ_CALL, n,
+                                   (pending.serial << SLOT_BITS) | slot, self.pnn)
         if q == NULL:
             # No link. The call stays in the table, and the coming recovery resends it.
             return
@@ -116,44 +117,47 @@ cdef class Calls(Waiting):
 
     # -- which node to ask -----------------------------------------------------------
 
-    cdef uint32_t whom_to_ask(self, Db *db, Pending *pending, uint32_t dmaster) noexcept nogil:
+    cdef uint32_t choose_target(self, Db *db, PendingCall *pending, uint32_t dmaster) noexcept nogil:
         """The node to ask for a record: its last known dmaster, or its lmaster after repeated misses.
 
         A wrong choice costs one extra packet. The reply names the previous dmaster (`update_misses`).
         """
         cdef uint32_t lmaster = self.lmaster(pending.key.data(), <uint32_t>pending.key.size())
-        pending.supposed = self.pnn
-        if dmaster < self.far.size() and self.far[dmaster] and lmaster != self.pnn:
+        pending.expected_dmaster = self.pnn
+        if dmaster < self.remote.size() and self.remote[dmaster] and lmaster != self.pnn:
             # The record may have returned from the other site. Asking there would cost a WAN RTT.
             return lmaster
         if lmaster == self.pnn or lmaster == dmaster or pending.readonly:
             return dmaster
-        pending.supposed = dmaster
-        return lmaster if self.doubt(pending)[0] >= DOUBTED and self.reachable(lmaster) else dmaster
+        pending.expected_dmaster = dmaster
+        return lmaster if self.miss_counter(pending)[0] >= MISS_THRESHOLD \
+                and self.is_reachable(lmaster) else dmaster
 
-    cdef uint8_t *doubt(self, Pending *pending) noexcept nogil:
-        if self.doubts.size() == 0:
-            self.doubts.resize(DOUBTS)
-        return &self.doubts[(hash64(pending.key.data(), pending.key.size()) ^ pending.db_id) % DOUBTS]
+    cdef uint8_t *miss_counter(self, PendingCall *pending) noexcept nogil:
+        if self.miss_counts.size() == 0:
+            self.miss_counts.resize(MISS_SLOTS)
+        return &self.miss_counts[(hash64(pending.key.data(),
+                                         pending.key.size()) ^ pending.db_id) % MISS_SLOTS]
 
-    cdef void learn(self, Pending *pending, uint32_t former) noexcept nogil:
+    cdef void update_misses(self, PendingCall *pending, uint32_t old_dmaster) noexcept nogil:
         """Note whether the record came from the expected node.
 
-        former: the previous dmaster; an invalid pnn if unknown.
+        old_dmaster: the previous dmaster; an invalid pnn if unknown.
         """
-        cdef uint8_t *doubt
-        if pending.supposed == self.pnn or former == self.pnn or former >= self.node_flags.size():
+        cdef uint8_t *misses
+        if pending.expected_dmaster == self.pnn or old_dmaster == self.pnn \
+                or old_dmaster >= self.node_flags.size():
             return
-        doubt = self.doubt(pending)
-        if former != pending.supposed:
-            doubt[0] = min(<int>doubt[0] + 1, <int>DOUBT_MAX)
-        elif doubt[0] > 0:
-            doubt[0] -= 1
+        misses = self.miss_counter(pending)
+        if old_dmaster != pending.expected_dmaster:
+            misses[0] = min(<int>misses[0] + 1, <int>MISSES_MAX)
+        elif misses[0] > 0:
+            misses[0] -= 1
 
     # -- answers ---------------------------------------------------------------------
 
-    cdef void answer(self, uint32_t client_id, uint32_t reqid, uint32_t callid, int status, Header *header,
-                     const char *data, uint32_t datalen) noexcept nogil:
+    cdef void answer_call(self, uint32_t client_id, uint32_t reqid, uint32_t callid, int status,
+                          Header *header, const char *data, uint32_t datalen) noexcept nogil:
         """Answer a client's call: no data for NULL, data for FETCH, header and data for FETCH_WITH_HEADER."""
         cdef Conn *conn = self.client(client_id) if client_id else NULL
         cdef size_t n = 0
@@ -164,7 +168,7 @@ cdef class Calls(Waiting):
             n = datalen
         elif status == 0 and callid == CALL_FETCH_WITH_HEADER:
             n = <size_t>datalen + HEADER_BYTES
-        q = self.packet_to(conn, OP_REPLY_CALL, REPLY_CALL_DATA + n, reqid, self.pnn, self.pnn)
+        q = self.begin_packet(conn, OP_REPLY_CALL, REPLY_CALL_DATA + n, reqid, self.pnn, self.pnn)
         if q == NULL:
             return
         store32(q + AT_REPLY_STATUS, <uint32_t>status)
@@ -180,18 +184,19 @@ cdef class Calls(Waiting):
 
     # -- the table -----------------------------------------------------------------
 
-    cdef Pending *pending_of(self, uint32_t reqid) noexcept nogil:
+    cdef PendingCall *find_pending(self, uint32_t reqid) noexcept nogil:
         """The call with this request id; NULL if it is no longer pending."""
         cdef uint32_t slot = reqid & SLOT_MASK
         if slot >= self.pending.size():
             return NULL
-        if not self.pending[slot].used or self.pending[slot].turn != reqid >> SLOT_BITS:
+        if not self.pending[slot].used or self.pending[slot].serial != reqid >> SLOT_BITS:
             return NULL
         return &self.pending[slot]
 
-    cdef Pending *pending_for(self, uint32_t reqid, Db *db, const char *key, uint32_t keylen) noexcept nogil:
-        """Like `pending_of`, but NULL if the call asked for another record."""
-        cdef Pending *pending = self.pending_of(reqid)
+    cdef PendingCall *find_pending_for_key(self, uint32_t reqid, Db *db, const char *key,
+                                           uint32_t keylen) noexcept nogil:
+        """Like `find_pending`, but NULL if the call asked for another record."""
+        cdef PendingCall *pending = self.find_pending(reqid)
         if pending == NULL or pending.db_id != db.db_id:
             return NULL
         self.keybuf.assign(key, keylen)
@@ -205,18 +210,18 @@ cdef class Calls(Waiting):
         it = db.in_flight.find(self.keybuf)
         return <uint32_t>dereference(it).second.size() if it != db.in_flight.end() else 0
 
-    cdef void answer_pending(self, Pending *pending, int status, Header *header, const char *data,
+    cdef void answer_pending(self, PendingCall *pending, int status, Header *header, const char *data,
                              uint32_t datalen) noexcept nogil:
         cdef const char *packet = pending.packet.data()
         self.counters.call_latency.add(<double>(self.now_us - pending.start_us) / 1e6)
-        self.took(b"slow call %llu", pending.db_id, self.now_us - pending.start_us)
-        self.answer(pending.client_id, load32(packet + AT_REQID), load32(packet + AT_CALL_ID), status, header, data,
-                    datalen)
+        self.report_if_slow(b"slow call %llu", pending.db_id, self.now_us - pending.start_us)
+        self.answer_call(pending.client_id, load32(packet + AT_REQID), load32(packet + AT_CALL_ID), status,
+                         header, data, datalen)
 
     cdef void free_pending(self, uint32_t slot) noexcept nogil:
-        cdef Pending *pending = &self.pending[slot]
+        cdef PendingCall *pending = &self.pending[slot]
         if pending.client_id != 0:
-            self.dequeued(pending.client_id, pending.packet.size())
+            self.release_quota(pending.client_id, pending.packet.size())
         pending.used = False
         self.pending_free.push_back(slot)
         self.counters.pending_calls -= 1
@@ -226,8 +231,8 @@ cdef class Calls(Waiting):
 
         Those calls read records, so the caller must hold no chain lock and be done with self.record.
         """
-        cdef Pending *pending = self.pending_of(reqid)
-        cdef deque[Queued] packets
+        cdef PendingCall *pending = self.find_pending(reqid)
+        cdef deque[QueuedPacket] packets
         cdef Db *db
         if pending == NULL:
             return
@@ -245,9 +250,9 @@ cdef class Calls(Waiting):
 
     # -- replies -----------------------------------------------------------------------
 
-    cdef int reply_call(self, char *p, size_t n) noexcept nogil:
+    cdef int handle_reply_call(self, char *p, size_t n) noexcept nogil:
         """Handle an answer that does not move the record here: a read-only copy, or an error."""
-        cdef Pending *pending
+        cdef PendingCall *pending
         cdef uint32_t reqid = load32(p + AT_REQID), datalen
         cdef int32_t status
         cdef const char *data = p + REPLY_CALL_DATA
@@ -259,10 +264,12 @@ cdef class Calls(Waiting):
         status = <int32_t>load32(p + AT_REPLY_STATUS)
         if datalen > n - REPLY_CALL_DATA:
             return DONE
-        pending = self.pending_of(reqid)
+        pending = self.find_pending(reqid)
         if pending == NULL:
             return DONE
-        if status == 0 and (pending.readonly or load32(pending.packet.data() + AT_CALL_ID) == CALL_FETCH_WITH_HEADER):
+        if status == 0 \
+                and (pending.readonly
+                     or load32(pending.packet.data() + AT_CALL_ID) == CALL_FETCH_WITH_HEADER):
             if datalen < HEADER_BYTES:
                 status = -1
             else:
@@ -271,37 +278,38 @@ cdef class Calls(Waiting):
                 datalen -= HEADER_BYTES
                 db = self.db(pending.db_id)
                 if pending.readonly and db != NULL:
-                    self.take_copy(db, pending.key.data(), <uint32_t>pending.key.size(), &header, data, datalen)
+                    self.store_readonly_copy(db, pending.key.data(), <uint32_t>pending.key.size(), &header,
+                                             data, datalen)
         self.answer_pending(pending, status, &header, data, datalen)
         self.finish_pending(reqid)
         return DONE
 
-    cdef void reply_error(self, char *p, size_t n) noexcept nogil:
+    cdef void handle_reply_error(self, char *p, size_t n) noexcept nogil:
         """Retry a call after RETRY_DELAY_US: the other node has not attached the database yet."""
         cdef uint32_t reqid = load32(p + AT_REQID)
-        cdef Pending *pending = self.pending_of(reqid)
+        cdef PendingCall *pending = self.find_pending(reqid)
         if pending == NULL:
             return
         if pending.client_id != 0:
-            self.enqueue(&self.late, pending.client_id, pending.packet.data(), pending.packet.size())
-            self.replay_late()
+            self.enqueue(&self.retry_queue, pending.client_id, pending.packet.data(), pending.packet.size())
+            self.schedule_retry()
         self.finish_pending(reqid)
 
-    cdef void take_copy(self, Db *db, const char *key, uint32_t keylen, Header *header, const char *data,
-                        uint32_t datalen) noexcept nogil:
+    cdef void store_readonly_copy(self, Db *db, const char *key, uint32_t keylen, Header *header,
+                                  const char *data, uint32_t datalen) noexcept nogil:
         """Store a read-only copy. Defined by `Delegation`."""
 
     # -- dropping and restarting calls --------------------------------------------------
 
-    cdef void forget(self, Conn *conn) noexcept nogil:
+    cdef void cleanup_conn(self, Conn *conn) noexcept nogil:
         """Drop the queued packets of a client that is gone.
 
         Calls that were sent for it stay in the table, because their records will still arrive.
         """
         cdef size_t i
         cdef Db *db
-        cdef Pending *pending
-        Waiting.forget(self, conn)
+        cdef PendingCall *pending
+        PacketQueues.cleanup_conn(self, conn)
         if conn.kind != CONN_CLIENT or conn.waiting == 0:
             return
         for i in range(self.pending.size()):
@@ -310,7 +318,7 @@ cdef class Calls(Waiting):
                 pending.client_id = 0
                 pending.packet.resize(CALL_DATA)
                 pending.packet.shrink_to_fit()
-        self.purge(&self.late, conn.id)
+        self.purge(&self.retry_queue, conn.id)
         it = self.dbs.begin()
         while it != self.dbs.end():
             db = dereference(it).second
@@ -329,9 +337,9 @@ cdef class Calls(Waiting):
                 preincrement(wait)
             preincrement(it)
 
-    cdef void purge(self, deque[Queued] *queue, uint32_t client_id) noexcept nogil:
+    cdef void purge(self, deque[QueuedPacket] *queue, uint32_t client_id) noexcept nogil:
         """Remove the packets of a client that is gone."""
-        cdef deque[Queued] others
+        cdef deque[QueuedPacket] others
         cdef size_t i, count = 0
         for i in range(queue.size()):
             if queue[0][i].client_id == client_id:
@@ -350,7 +358,7 @@ cdef class Calls(Waiting):
         """Park all pending calls for resending: a new generation invalidates the packets in flight."""
         cdef size_t i
         cdef Db *db
-        cdef Pending *pending
+        cdef PendingCall *pending
         for i in range(self.pending.size()):
             pending = &self.pending[i]
             if not pending.used:
@@ -378,7 +386,7 @@ cdef class Calls(Waiting):
         """Answer the calls that wait for a database with status -1, because it is being detached."""
         cdef size_t i
         cdef Header header
-        cdef deque[Queued] waiting
+        cdef deque[QueuedPacket] waiting
         for i in range(self.pending.size()):
             if self.pending[i].used and self.pending[i].db_id == db.db_id:
                 self.answer_pending(&self.pending[i], -1, &header, NULL, 0)
@@ -397,11 +405,11 @@ cdef class Calls(Waiting):
             self.drop_wait(db, dereference(db.waits.begin()).second)
         while not waiting.empty():
             self.fail_waiting(waiting.front().client_id, waiting.front().bytes.data())
-            self.dequeued(waiting.front().client_id, waiting.front().bytes.size())
+            self.release_quota(waiting.front().client_id, waiting.front().bytes.size())
             waiting.pop_front()
 
     cdef void fail_waiting(self, uint32_t client_id, const char *p) noexcept nogil:
         """Answer a queued packet whose database is detached."""
         cdef Header header
         if client_id != 0:
-            self.answer(client_id, load32(p + AT_REQID), load32(p + AT_CALL_ID), -1, &header, NULL, 0)
+            self.answer_call(client_id, load32(p + AT_REQID), load32(p + AT_CALL_ID), -1, &header, NULL, 0)

@@ -31,10 +31,10 @@ cdef enum:
     OP_REQ_CALL = 0
     # Limit for one turn. Two outdated record headers can send a call back and forth, which
     # must not block the loop.
-    SELF_PACKETS_A_TURN = 10000
+    LOOPBACK_PACKETS_PER_TURN = 10000
 
 
-cdef class Connections:
+cdef class ConnectionTable:
     """The connections in numbered slots, their buffers, and the queue of upcalls."""
 
     def __cinit__(self):
@@ -80,40 +80,40 @@ cdef class Connections:
             return NULL
         return conn
 
-    cdef void end(self, Conn *conn, const char *why) noexcept nogil:
+    cdef void close_conn(self, Conn *conn, const char *reason) noexcept nogil:
         """Mark a connection as closed. `free_closed` frees it at the end of the turn, and reports it."""
         if conn.closing or conn.kind == CONN_FREE:
             return
         conn.closing = True
-        conn.why.assign(why)
-        self.ended.push_back(conn.slot)
+        conn.reason.assign(reason)
+        self.closed_slots.push_back(conn.slot)
 
-    cdef void release(self) noexcept nogil:
+    cdef void free_closed(self) noexcept nogil:
         """Free the connections closed in this turn. The poller has already closed their descriptors."""
         cdef size_t i
         cdef Conn *conn
-        for i in range(self.ended.size()):
-            conn = self.slots[self.ended[i]]
+        for i in range(self.closed_slots.size()):
+            conn = self.slots[self.closed_slots[i]]
             if conn.kind == CONN_CLIENT:
                 self.clients.erase(conn.id)
-                self.upcall(UPCALL_CLIENT_CLOSED, conn.id, 0, conn.why.data(), conn.why.size())
+                self.upcall(UPCALL_CLIENT_CLOSED, conn.id, 0, conn.reason.data(), conn.reason.size())
             else:
                 if conn.kind == CONN_LINK_OUT and self.links_out[conn.pnn] == conn.slot:
                     self.links_out[conn.pnn] = -1
-                self.upcall(UPCALL_LINK_CLOSED, conn.id, conn.pnn, conn.why.data(), conn.why.size())
-            self.forget(conn)
+                self.upcall(UPCALL_LINK_CLOSED, conn.id, conn.pnn, conn.reason.data(), conn.reason.size())
+            self.cleanup_conn(conn)
             conn.kind = CONN_FREE
             conn.inbound.clear()
             conn.out.clear()
             conn.srvids.clear()
             conn.tunnels.clear()
             self.free_slots.push_back(conn.slot)
-        self.ended.clear()
+        self.closed_slots.clear()
 
-    cdef void forget(self, Conn *conn) noexcept nogil:
+    cdef void cleanup_conn(self, Conn *conn) noexcept nogil:
         """Drop everything known about a connection that is about to be freed. Extended by subclasses."""
 
-    cdef void received(self, Conn *conn, size_t n) noexcept nogil:
+    cdef void handle_received(self, Conn *conn, size_t n) noexcept nogil:
         """Handle all complete packets in conn.inbound, after n bytes were appended to it."""
         cdef uint32_t length, operation
         cdef char *p
@@ -122,39 +122,40 @@ cdef class Connections:
             p = conn.inbound.data()
             length = load32(p)
             if length < HEADER:
-                self.end(conn, b"packet shorter than its header")
+                self.close_conn(conn, b"packet shorter than its header")
                 return
             if length > self.packet_max:
-                self.end(conn, b"packet longer than the limit of 256 MiB")
+                self.close_conn(conn, b"packet longer than the limit of 256 MiB")
                 return
             if conn.inbound.size() < length:
                 return
             operation = load32(p + AT_OPERATION)
             if load32(p + AT_MAGIC) != MAGIC or load32(p + AT_VERSION) != VERSION:
-                self.end(conn, b"packet with a wrong magic number or version")
+                self.close_conn(conn, b"packet with a wrong magic number or version")
                 return
             conn.packets_in += 1
             if conn.kind == CONN_CLIENT:
                 self.counters.client_packets_recv += 1
                 if operation < OPERATIONS:
                     self.counters.client_op[operation] += 1
-                self.client_packet(conn, p, length)
+                self.handle_client_packet(conn, p, length)
             else:
                 if length & 7:
-                    self.end(conn, b"packet length is not a multiple of 8")
+                    self.close_conn(conn, b"packet length is not a multiple of 8")
                     return
                 # A call that is forwarded from node to node keeps the srcnode of the node that sent it first.
                 if load32(p + AT_SRCNODE) != conn.pnn and operation != OP_REQ_CALL:
-                    self.end(conn, b"it claims to be another node: do all nodes files number the nodes alike?")
+                    self.close_conn(conn,
+                                    b"it claims to be another node: do all nodes files number the nodes alike?")
                     return
                 self.counters.node_packets_recv += 1
                 if operation < OPERATIONS:
                     self.counters.node_op[operation] += 1
-                self.node_packet(conn.pnn, p, length)
+                self.handle_node_packet(conn.pnn, p, length)
             conn.inbound.consume(length)
 
-    cdef char *packet_to(self, Conn *conn, uint32_t operation, size_t n, uint32_t reqid,
-                         uint32_t destnode, uint32_t srcnode) noexcept nogil:
+    cdef char *begin_packet(self, Conn *conn, uint32_t operation, size_t n, uint32_t reqid, uint32_t destnode,
+                            uint32_t srcnode) noexcept nogil:
         """Append a packet of n bytes (before padding) to the send buffer. Returns its start, or NULL.
 
         The header is complete and the padding is zero; the caller writes all bytes from 32 to n. NULL means
@@ -166,11 +167,11 @@ cdef class Connections:
         if conn.closing:
             return NULL
         if conn.out.size() + padded > limit:
-            self.end(conn, b"it does not read what is sent to it: backlog over the limit")
+            self.close_conn(conn, b"it does not read what is sent to it: backlog over the limit")
             return NULL
         p = conn.out.reserve(padded)
         if p == NULL:
-            self.end(conn, b"out of memory for its backlog")
+            self.close_conn(conn, b"out of memory for its backlog")
             return NULL
         conn.out.end += padded
         store32(p, <uint32_t>padded)
@@ -183,10 +184,10 @@ cdef class Connections:
         store32(p + AT_REQID, reqid)
         if padded != n:
             memset(p + n, 0, padded - n)
-        self.sent(conn, padded)
+        self.mark_dirty(conn, padded)
         return p
 
-    cdef void sent(self, Conn *conn, size_t n) noexcept nogil:
+    cdef void mark_dirty(self, Conn *conn, size_t n) noexcept nogil:
         if conn.kind == CONN_CLIENT:
             self.counters.client_packets_sent += 1
         else:
@@ -195,18 +196,18 @@ cdef class Connections:
             conn.dirty = True
             self.dirty.push_back(conn.slot)
 
-    cdef char *packet_to_node(self, uint32_t pnn, uint32_t operation, size_t n, uint32_t reqid,
-                              uint32_t srcnode) noexcept nogil:
-        """Like `packet_to`, but to a node. Packets to this node itself are queued in `to_self` for `turn`.
+    cdef char *begin_node_packet(self, uint32_t pnn, uint32_t operation, size_t n, uint32_t reqid,
+                                 uint32_t srcnode) noexcept nogil:
+        """Like `begin_packet`, but to a node. Packets to this node itself are queued in `loopback`.
 
         Returns NULL if there is no link. The packet is then lost; calls are resent after the next recovery.
         """
         cdef size_t padded = (n + 7) & ~<size_t>7
         cdef char *p
         if pnn == self.pnn:
-            self.to_self.emplace_back()
-            self.to_self.back().resize(padded)
-            p = <char *>self.to_self.back().data()
+            self.loopback.emplace_back()
+            self.loopback.back().resize(padded)
+            p = <char *>self.loopback.back().data()
             store32(p, <uint32_t>padded)
             store32(p + AT_MAGIC, MAGIC)
             store32(p + AT_VERSION, VERSION)
@@ -219,9 +220,9 @@ cdef class Connections:
         if pnn >= self.links_out.size() or self.links_out[pnn] < 0:
             self.counters.dropped += 1
             return NULL
-        return self.packet_to(self.slots[self.links_out[pnn]], operation, n, reqid, pnn, srcnode)
+        return self.begin_packet(self.slots[self.links_out[pnn]], operation, n, reqid, pnn, srcnode)
 
-    cdef cbool reachable(self, uint32_t pnn) noexcept nogil:
+    cdef cbool is_reachable(self, uint32_t pnn) noexcept nogil:
         """True if a packet to this node would be sent now."""
         if pnn == self.pnn:
             return True
@@ -231,8 +232,8 @@ cdef class Connections:
 
     cdef void forward(self, uint32_t pnn, const char *packet, size_t n) noexcept nogil:
         """Forward a whole packet. Its header keeps all fields except length, generation and destnode."""
-        cdef char *p = self.packet_to_node(pnn, load32(packet + AT_OPERATION), n, load32(packet + AT_REQID),
-                                           load32(packet + AT_SRCNODE))
+        cdef char *p = self.begin_node_packet(pnn, load32(packet + AT_OPERATION), n,
+                                              load32(packet + AT_REQID), load32(packet + AT_SRCNODE))
         if p != NULL:
             memcpy(p + HEADER, packet + HEADER, n - HEADER)
 
@@ -245,24 +246,24 @@ cdef class Connections:
         if n:
             call.bytes.assign(p, n)
 
-    cdef void client_packet(self, Conn *conn, char *p, size_t n) noexcept nogil:
+    cdef void handle_client_packet(self, Conn *conn, char *p, size_t n) noexcept nogil:
         """Handle one whole packet from a client. Its bytes are valid until this returns.
 
         Defined by subclasses.
         """
 
-    cdef void node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
-        """Handle one whole packet from a node, or from this node to itself, as `client_packet` does."""
+    cdef void handle_node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
+        """Handle one whole packet from a node, or from this node to itself. Defined by subclasses."""
 
-    cdef void turn(self) noexcept nogil:
+    cdef void drain_loopback(self) noexcept nogil:
         """Handle the packets that this node sent to itself.
 
-        These may cause further ones; after SELF_PACKETS_A_TURN the rest waits for the next turn.
+        These may cause further ones; after LOOPBACK_PACKETS_PER_TURN the rest waits for the next turn.
         """
         cdef string packet
-        cdef int left = SELF_PACKETS_A_TURN
-        while left > 0 and not self.to_self.empty():
+        cdef int left = LOOPBACK_PACKETS_PER_TURN
+        while left > 0 and not self.loopback.empty():
             left -= 1
-            packet.swap(self.to_self.front())
-            self.to_self.pop_front()
-            self.node_packet(self.pnn, <char *>packet.data(), packet.size())
+            packet.swap(self.loopback.front())
+            self.loopback.pop_front()
+            self.handle_node_packet(self.pnn, <char *>packet.data(), packet.size())

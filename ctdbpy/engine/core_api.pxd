@@ -4,12 +4,12 @@
 from libc.stdint cimport uint32_t
 
 from ctdbpy.engine.engine_types cimport Db
-from ctdbpy.engine.sites cimport Sites
+from ctdbpy.engine.sites cimport RemoteRecords
 
-cdef class RecordsPort(Sites):
+cdef class CoreApi(RemoteRecords):
     cdef dict tdbs          # db_id -> Tdb: keeps the handles open that the C++ side points to
-    cdef dict trackings     # db_id -> Tdb of the read-only tracking file
+    cdef dict tracking_tdbs     # db_id -> Tdb of the read-only tracking file
 
-    cdef Db *need(self, uint32_t db_id) except NULL
+    cdef Db *require_db(self, uint32_t db_id) except NULL
     cdef unpark(self, Db *db)
     cdef unpark_all(self)

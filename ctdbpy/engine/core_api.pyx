@@ -23,7 +23,7 @@ from ctdbpy.store.libtdb cimport (
     tdb_enable_seqnum, tdb_get_flags, tdb_get_seqnum, tdb_increment_seqnum_nonblock,
 )
 from ctdbpy.engine.records cimport RECORD_ABSENT, RECORD_FOUND, RECORD_UNREADABLE
-from ctdbpy.engine.sites cimport Sites
+from ctdbpy.engine.sites cimport RemoteRecords
 from ctdbpy.store.storing cimport PERSISTENT, RO_FLAGS
 from ctdbpy.store.tdb cimport Tdb
 
@@ -44,12 +44,12 @@ cdef tuple latency_tuple(Latency *latency):
     return (latency.num, latency.min, latency.max, latency.total)
 
 
-cdef class RecordsPort(Sites):
+cdef class CoreApi(RemoteRecords):
     """The engine's interface for the core."""
 
     def __cinit__(self):
         self.tdbs = {}
-        self.trackings = {}
+        self.tracking_tdbs = {}
         self.recovering = True
         self.fetch_collapse = True
         self.hopcount_make_sticky = 50
@@ -80,8 +80,8 @@ cdef class RecordsPort(Sites):
         for pnn in lmasters:
             self.lmasters.push_back(pnn)
         if changed:
-            self.lent.clear()
-            self.unlisted.clear()
+            self.remote_keys.clear()
+            self.incomplete_dbs.clear()
             self.restart_calls()
             self.unpark_all()
 
@@ -103,7 +103,7 @@ cdef class RecordsPort(Sites):
             if name == "FetchCollapse":
                 self.fetch_collapse = value != 0
             elif name == "ControlTimeout":
-                self.relay_limit_us = value * 1000000
+                self.control_timeout_us = value * 1000000
             elif name == "HopcountMakeSticky":
                 self.hopcount_make_sticky = value
             elif name == "StickyDuration":
@@ -127,12 +127,12 @@ cdef class RecordsPort(Sites):
         After a lost lease, calls wait until a recovery ends. If there is still no lease then, they keep
         waiting, and the upcall LEASE_LOST is repeated.
         """
-        cdef cbool ended = (self.recovering or self.withheld) and not active
+        cdef cbool ended = (self.recovering or self.suspended) and not active
         self.recovering = active
         if not ended:
             return
-        self.withheld = self.expired
-        if self.withheld:
+        self.suspended = self.lease_expired
+        if self.suspended:
             self.upcall(UPCALL_LEASE_LOST, 0, 0, NULL, 0)
         else:
             self.unpark_all()
@@ -149,12 +149,12 @@ cdef class RecordsPort(Sites):
 
     cdef unpark(self, Db *db):
         """Handle the parked calls of a database, if it may be used now."""
-        if db != NULL and not self.inactive and not self.not_serving(db):
+        if db != NULL and not self.inactive and not self.is_blocked(db):
             self.replay(&db.parked)
 
     # -- databases -------------------------------------------------------------------
 
-    cdef Db *need(self, uint32_t db_id) except NULL:
+    cdef Db *require_db(self, uint32_t db_id) except NULL:
         cdef Db *db = self.db(db_id)
         if db == NULL:
             raise StoreError(f"cannot use database 0x{db_id:08x}: it is not attached")
@@ -177,18 +177,18 @@ cdef class RecordsPort(Sites):
 
     def detach(self, uint32_t db_id):
         """Forget a database and close its TDB. Waiting calls of clients are answered with status -1."""
-        cdef Db *db = self.need(db_id)
+        cdef Db *db = self.require_db(db_id)
         self.drop_calls(db)
         self.dbs.erase(db_id)
         del db
         self.tdbs.pop(db_id).close()
-        tracking = self.trackings.pop(db_id, None)
+        tracking = self.tracking_tdbs.pop(db_id, None)
         if tracking is not None:
             tracking.close()
 
     def tdb(self, uint32_t db_id):
         """The open TDB of a database; StoreError if it is not attached."""
-        self.need(db_id)
+        self.require_db(db_id)
         return self.tdbs[db_id]
 
     def set_flags(self, uint32_t db_id, int flags, Tdb tracking=None):
@@ -196,19 +196,19 @@ cdef class RecordsPort(Sites):
 
         tracking: for a read-only database, the TDB that lists the nodes with copies.
         """
-        cdef Db *db = self.need(db_id)
+        cdef Db *db = self.require_db(db_id)
         if tracking is not None:
             if tracking.ctx == NULL:
                 raise StoreError(f"cannot make database 0x{db_id:08x} read-only: its tracking TDB is closed")
             if db.tracking != NULL:
                 raise StoreError(f"cannot make database 0x{db_id:08x} read-only: it is already")
-            self.trackings[db_id] = tracking
+            self.tracking_tdbs[db_id] = tracking
             db.tracking = tracking.ctx
         db.flags = flags
 
     def set_db_generation(self, uint32_t db_id, uint32_t generation):
         """Set the database's generation, when a recovery has rewritten all its records."""
-        cdef Db *db = self.need(db_id)
+        cdef Db *db = self.require_db(db_id)
         if db.generation != generation:
             self.forget_copies(db)
         db.generation = generation
@@ -216,21 +216,21 @@ cdef class RecordsPort(Sites):
 
     def set_frozen(self, uint32_t db_id, cbool frozen):
         """Freeze or thaw a database. Calls for a frozen database wait until it is thawed."""
-        cdef Db *db = self.need(db_id)
+        cdef Db *db = self.require_db(db_id)
         db.frozen = frozen
         if frozen and not self.recovering:
             # A restore may follow, and its records may have any node as dmaster.
-            self.unlisted.insert(db_id)
+            self.incomplete_dbs.insert(db_id)
         self.unpark(db)
 
-    def revoked(self, uint32_t db_id, bytes key not None, cbool good):
-        """Resume the calls that waited for a revocation. `good`: all copies were revoked."""
+    def revoked(self, uint32_t db_id, bytes key not None, cbool succeeded):
+        """Resume the calls that waited for a revocation. `succeeded`: all copies were revoked."""
         if len(key) > 0:
-            self.submit_revoked(db_id, <char *>key, <uint32_t>len(key), good)
+            self.submit_revoked(db_id, <char *>key, <uint32_t>len(key), succeeded)
 
     def try_fetch(self, uint32_t db_id, bytes key not None):
         """(True, record or None), or (False, None) when the chain is locked. Raises StoreError."""
-        cdef Db *db = self.need(db_id)
+        cdef Db *db = self.require_db(db_id)
         cdef Header header
         cdef char *p = key
         cdef int found
@@ -244,26 +244,26 @@ cdef class RecordsPort(Sites):
 
     def tdb_seqnum(self, uint32_t db_id):
         """libtdb's change counter of the file."""
-        return <uint32_t>tdb_get_seqnum(self.need(db_id).tdb)
+        return <uint32_t>tdb_get_seqnum(self.require_db(db_id).tdb)
 
     def enable_seqnum(self, uint32_t db_id):
         """Have libtdb count changes."""
-        tdb_enable_seqnum(self.need(db_id).tdb)
+        tdb_enable_seqnum(self.require_db(db_id).tdb)
 
     def bump_seqnum(self, uint32_t db_id):
         """Increment libtdb's change counter without waiting."""
-        tdb_increment_seqnum_nonblock(self.need(db_id).tdb)
+        tdb_increment_seqnum_nonblock(self.require_db(db_id).tdb)
 
     def open_flags(self, uint32_t db_id):
         """libtdb's flags with which clients must open the file."""
-        return tdb_get_flags(self.need(db_id).tdb)
+        return tdb_get_flags(self.require_db(db_id).tdb)
 
     # -- vacuuming -----------------------------------------------------------------------
 
     def schedule_deletion(self, uint32_t db_id, bytes header not None, bytes key not None):
         """Queue an empty record for vacuuming, unless a newer version of it is queued already."""
         if len(header) == HEADER_BYTES:
-            self.schedule_deleting(self.need(db_id), header, key, len(key))
+            self.queue_deletion(self.require_db(db_id), header, key, len(key))
 
     def lmaster_of(self, bytes key not None):
         """The lmaster of a key in the current vnnmap; -1 if the map is empty."""
@@ -273,56 +273,57 @@ cdef class RecordsPort(Sites):
 
     def count_deletions(self, uint32_t db_id):
         """The length of the delete queue."""
-        return self.need(db_id).deletions.size()
+        return self.require_db(db_id).deletions.size()
 
     def take_deletions(self, uint32_t db_id, size_t limit):
         """Remove and return up to `limit` entries of the delete queue: (key, header)."""
-        cdef Db *db = self.need(db_id)
-        cdef list taken = []
-        while not db.deletions.empty() and <size_t>len(taken) < limit:
+        cdef Db *db = self.require_db(db_id)
+        cdef list result = []
+        while not db.deletions.empty() and <size_t>len(result) < limit:
             it = db.deletions.begin()
-            taken.append((<bytes>dereference(it).first, <bytes>dereference(it).second))
+            result.append((<bytes>dereference(it).first, <bytes>dereference(it).second))
             db.deletions.erase(it)
-        return taken
+        return result
 
     def delete_if_unchanged(self, uint32_t db_id, bytes key not None, bytes header not None):
         """Delete an empty record, unless it has changed since `header` was queued; False if it stays.
 
         It also stays if another node owns it, or if the chain is locked.
         """
-        cdef Db *db = self.need(db_id)
-        cdef Header now, wanted
+        cdef Db *db = self.require_db(db_id)
+        cdef Header stored, expected
         cdef char *p = key
         cdef uint32_t keylen = <uint32_t>len(key)
         cdef cbool deleted = False
-        if len(header) != HEADER_BYTES or self.not_serving(db) or not self.lock(db, p, keylen):
+        if len(header) != HEADER_BYTES or self.is_blocked(db) or not self.lock(db, p, keylen):
             return False
-        wanted.load(<char *>header)
-        if self.read(db, p, keylen, &now) == RECORD_FOUND and self.datalen() == 0 \
-                and now.dmaster == self.pnn and now.rsn == wanted.rsn and not now.flags & RO_FLAGS:
+        expected.load(<char *>header)
+        if self.read(db, p, keylen, &stored) == RECORD_FOUND and self.datalen() == 0 \
+                and stored.dmaster == self.pnn and stored.rsn == expected.rsn and not stored.flags & RO_FLAGS:
             deleted = self.erase(db, p, keylen)
         self.unlock(db, p, keylen)
         return deleted
 
     def try_delete(self, uint32_t db_id, bytes key not None, uint64_t rsn):
         """Delete this node's stale copy at the lmaster's request. True if no copy remains."""
-        cdef Db *db = self.need(db_id)
-        cdef Header now
+        cdef Db *db = self.require_db(db_id)
+        cdef Header stored
         cdef char *p = key
         cdef uint32_t keylen = <uint32_t>len(key)
         cdef cbool deleted = False
         cdef int found
         # A pushed copy that waits in the key's queue would outlive the record.
-        if self.not_serving(db) or self.lmaster(p, keylen) == self.pnn or db.waits.count(<string>key) \
+        if self.is_blocked(db) or self.lmaster(p, keylen) == self.pnn or db.waits.count(<string>key) \
                 or not self.lock(db, p, keylen):
             return False
-        found = self.read(db, p, keylen, &now)
-        if found == RECORD_FOUND and now.flags & PERSISTENT:
+        found = self.read(db, p, keylen, &stored)
+        if found == RECORD_FOUND and stored.flags & PERSISTENT:
             # A pushed copy has the rsn from before its change, which may be that of the empty record.
-            now.rsn += 1
+            stored.rsn += 1
         # Absent includes data that is shorter than a header. That is deleted, too.
-        if found == RECORD_ABSENT or (found == RECORD_FOUND and now.rsn <= rsn and now.dmaster != self.pnn
-                                      and not now.flags & RO_FLAGS):
+        if found == RECORD_ABSENT \
+                or (found == RECORD_FOUND and stored.rsn <= rsn and stored.dmaster != self.pnn
+                    and not stored.flags & RO_FLAGS):
             deleted = self.erase(db, p, keylen)
         self.unlock(db, p, keylen)
         return deleted
@@ -332,20 +333,20 @@ cdef class RecordsPort(Sites):
 
         No client waits for it.
         """
-        cdef Db *db = self.need(db_id)
-        cdef Header now
+        cdef Db *db = self.require_db(db_id)
+        cdef Header stored
         cdef char *p = key
         cdef uint32_t keylen = <uint32_t>len(key)
         cdef bytes packet
-        if self.inactive or self.not_serving(db) or keylen == 0 or db.in_flight.count(<string>key):
+        if self.inactive or self.is_blocked(db) or keylen == 0 or db.in_flight.count(<string>key):
             return
         if not self.lock(db, p, keylen):
             return
-        if self.read(db, p, keylen, &now) == RECORD_FOUND and now.dmaster != self.pnn \
-                and now.dmaster < self.node_flags.size():
-            packet = VACUUM_CALL.pack(64 + keylen, 0x43544442, 1, self.generation, 0, 0, self.pnn, 0, 1 | 2, db_id,
-                                      0xFF000001, 0, keylen, 0) + key
-            self.send_call(db, now.dmaster, 0, packet, len(packet), p, keylen)
+        if self.read(db, p, keylen, &stored) == RECORD_FOUND and stored.dmaster != self.pnn \
+                and stored.dmaster < self.node_flags.size():
+            packet = VACUUM_CALL.pack(64 + keylen, 0x43544442, 1, self.generation, 0, 0, self.pnn, 0, 1 | 2,
+                                      db_id, 0xFF000001, 0, keylen, 0) + key
+            self.send_call(db, stored.dmaster, 0, packet, len(packet), p, keylen)
         self.unlock(db, p, keylen)
 
     def count_fetches(self, uint32_t db_id):
@@ -359,7 +360,7 @@ cdef class RecordsPort(Sites):
 
     def note_vacuum(self, uint32_t db_id, double duration_s):
         """Count a finished vacuum run of a database."""
-        self.need(db_id).stats.vacuum_latency.add(duration_s)
+        self.require_db(db_id).stats.vacuum_latency.add(duration_s)
 
     # -- counters ----------------------------------------------------------------------------
 
@@ -414,7 +415,7 @@ cdef class RecordsPort(Sites):
 
     def db_counters(self, uint32_t db_id):
         """Counters of one database. Upstream does not have `holds` and `relieved`."""
-        cdef Db *db = self.need(db_id)
+        cdef Db *db = self.require_db(db_id)
         return {
             "locks.num_calls": db.stats.lock_calls,
             "locks.num_current": db.stats.lock_current,
@@ -428,7 +429,7 @@ cdef class RecordsPort(Sites):
 
     def db_latencies(self, uint32_t db_id):
         """(number, min, max, total) in seconds of one database."""
-        cdef Db *db = self.need(db_id)
+        cdef Db *db = self.require_db(db_id)
         return {
             "lock": latency_tuple(&db.stats.lock_latency),
             "vacuum": latency_tuple(&db.stats.vacuum_latency),
@@ -436,7 +437,7 @@ cdef class RecordsPort(Sites):
 
     def db_buckets(self, uint32_t db_id):
         """Like `buckets`, for one database."""
-        cdef Db *db = self.need(db_id)
+        cdef Db *db = self.require_db(db_id)
         return {
             "hop_count": tuple(db.stats.hop_buckets[i] for i in range(16)),
             "locks": tuple(db.stats.lock_buckets[i] for i in range(16)),
@@ -444,7 +445,7 @@ cdef class RecordsPort(Sites):
 
     def hot_keys(self, uint32_t db_id):
         """(migrations within one second, key) of the hottest records, in ascending order."""
-        cdef Db *db = self.need(db_id)
+        cdef Db *db = self.require_db(db_id)
         return [(db.hot[i].count, <bytes>db.hot[i].key) for i in range(db.hot.size())]
 
     def queues(self, uint32_t db_id):
@@ -452,8 +453,8 @@ cdef class RecordsPort(Sites):
 
         `calls` were sent to other nodes and have no answer yet. `late` counts the packets of all databases.
         """
-        cdef Db *db = self.need(db_id)
-        cdef size_t i, locked = 0, in_flight = 0, revoking = 0, under_way = 0
+        cdef Db *db = self.require_db(db_id)
+        cdef size_t i, locked = 0, in_flight = 0, revoking = 0, pending_calls = 0
         wait = db.waits.begin()
         while wait != db.waits.end():
             locked += dereference(wait).second.packets.size()
@@ -468,14 +469,14 @@ cdef class RecordsPort(Sites):
             preincrement(flight)
         for i in range(self.pending.size()):
             if self.pending[i].used and self.pending[i].db_id == db_id:
-                under_way += 1
+                pending_calls += 1
         return {
             "lock": locked,
             "fetch": in_flight,
             "revoke": revoking,
             "recovery": db.parked.size(),
-            "calls": under_way,
-            "late": self.late.size(),
+            "calls": pending_calls,
+            "late": self.retry_queue.size(),
         }
 
     def reset_counters(self):

@@ -27,12 +27,14 @@ from libcpp.deque cimport deque
 from libcpp.string cimport string
 from libcpp.vector cimport vector
 
-from ctdbpy.engine.calls cimport CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL, REPLY_CALL_DATA, Calls
+from ctdbpy.engine.calls cimport (
+    CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL, REPLY_CALL_DATA, PendingCalls,
+)
 from ctdbpy.engine.connections cimport UPCALL_REVOKE
-from ctdbpy.engine.engine_types cimport Buffer, Db, Header, Queued, load32, store32
+from ctdbpy.engine.engine_types cimport Buffer, Db, Header, QueuedPacket, load32, store32
 from ctdbpy.engine.fields cimport (
     AT_CALL_FLAGS, AT_CALL_ID, AT_GENERATION, AT_OPERATION, AT_REPLY_DATALEN, AT_REPLY_STATUS, AT_REQID,
-    AT_REVOKED_DB_ID, AT_REVOKED_GOOD, AT_REVOKED_KEYLEN, AT_SRCNODE,
+    AT_REVOKED_DB_ID, AT_REVOKED_SUCCEEDED, AT_REVOKED_KEYLEN, AT_SRCNODE,
 )
 from ctdbpy.store.libtdb cimport (
     TDB_DATA, TDB_ERR_NOEXIST, tdb_delete, tdb_error, tdb_parse_record, tdb_store, tdb_wipe_all,
@@ -62,36 +64,37 @@ cdef inline TDB_DATA as_data(const char *p, size_t n) noexcept nogil:
     return data
 
 
-cdef class Delegation(Calls):
+cdef class Delegation(PendingCalls):
     """Sends read-only copies to other nodes, and revokes them before a client writes."""
 
     # -- calls for records with read-only flags (chain locked, record in self.record) --------------
 
-    cdef int client_readonly(self, Db *db, const char *key, uint32_t keylen, Header *header, cbool wants_readonly,
-                             uint32_t client_id, const char *p, size_t n) noexcept nogil:
-        """Handle a client's call for a record with read-only flags. Returns a `Verdict`, or GO_ON."""
+    cdef int handle_client_readonly(self, Db *db, const char *key, uint32_t keylen, Header *header,
+                                    cbool wants_readonly, uint32_t client_id, const char *p,
+                                    size_t n) noexcept nogil:
+        """Handle a client's call for a record with read-only flags. Returns a `Verdict`, or NOT_HANDLED."""
         if header.flags & RO_REVOKE_COMPLETE and not self.clear_revoked(db, key, keylen, header):
             return FAILED
         if header.dmaster != self.pnn:
             if wants_readonly and header.flags & RO_HAVE_READONLY and not header.flags & RO_REVOKING:
-                self.answer(client_id, load32(p + AT_REQID), load32(p + AT_CALL_ID), 0, header, self.data(),
-                            self.datalen())
+                self.answer_call(client_id, load32(p + AT_REQID), load32(p + AT_CALL_ID), 0, header,
+                                 self.data(), self.datalen())
                 return DONE
-            return GO_ON
+            return NOT_HANDLED
         if header.flags & RO_REVOKING or (header.flags & RO_FLAGS and not wants_readonly):
             return self.revoke(db, key, keylen, header, client_id, p, n)
-        return GO_ON
+        return NOT_HANDLED
 
-    cdef int node_readonly(self, Db *db, const char *key, uint32_t keylen, Header *header, cbool wants_readonly,
-                           const char *p, size_t n) noexcept nogil:
-        """Handle a node's call for a record that has copies or may get one. Returns a `Verdict`, or GO_ON."""
+    cdef int handle_node_readonly(self, Db *db, const char *key, uint32_t keylen, Header *header,
+                                  cbool wants_readonly, const char *p, size_t n) noexcept nogil:
+        """Handle a node's call for a record that has or may get copies. Returns a `Verdict` or NOT_HANDLED."""
         if header.flags & RO_REVOKE_COMPLETE and not self.clear_revoked(db, key, keylen, header):
             return FAILED
         if header.flags & RO_REVOKING or (header.flags & RO_FLAGS and not wants_readonly):
             return self.revoke(db, key, keylen, header, 0, p, n)
         if wants_readonly:
             return self.delegate(db, key, keylen, header, load32(p + AT_SRCNODE), load32(p + AT_REQID))
-        return GO_ON
+        return NOT_HANDLED
 
     # -- sending copies -------------------------------------------------------------------------
 
@@ -102,7 +105,7 @@ cdef class Delegation(Calls):
         cdef uint32_t datalen = self.datalen()
         cdef Header copy
         cdef char *q
-        if requester >= self.node_flags.size() or not self.reachable(requester):
+        if requester >= self.node_flags.size() or not self.is_reachable(requester):
             return DONE
         if not self.read_bitmap(db, key, keylen):
             return FAILED
@@ -113,7 +116,8 @@ cdef class Delegation(Calls):
             memset(self.bitmap.data() + size, 0, byte + 1 - size)
             self.bitmap.end += byte + 1 - size
         self.bitmap.data()[byte] |= <char>(1 << (requester & 7))
-        if tdb_store(db.tracking, as_data(key, keylen), as_data(self.bitmap.data(), self.bitmap.size()), 0) != 0:
+        if tdb_store(db.tracking, as_data(key, keylen), as_data(self.bitmap.data(), self.bitmap.size()),
+                     0) != 0:
             self.write_errors += 1
             return FAILED
         if not header.flags & RO_HAVE_DELEGATIONS:
@@ -123,8 +127,8 @@ cdef class Delegation(Calls):
             header.flags |= RO_HAVE_DELEGATIONS | MIGRATED_WITH_DATA
             if not self.store_raw(db, key, keylen, header, self.data(), datalen):
                 return FAILED
-        q = self.packet_to_node(requester, OP_REPLY_CALL, <size_t>REPLY_CALL_DATA + HEADER_BYTES + datalen, reqid,
-                                self.pnn)
+        q = self.begin_node_packet(requester, OP_REPLY_CALL, <size_t>REPLY_CALL_DATA + HEADER_BYTES + datalen,
+                                   reqid, self.pnn)
         if q == NULL:
             return DONE
         store32(q + AT_REPLY_STATUS, 0)
@@ -139,24 +143,25 @@ cdef class Delegation(Calls):
         db.stats.ro_delegations += 1
         return DONE
 
-    cdef void take_copy(self, Db *db, const char *key, uint32_t keylen, Header *header, const char *data,
-                        uint32_t datalen) noexcept nogil:
+    cdef void store_readonly_copy(self, Db *db, const char *key, uint32_t keylen, Header *header,
+                                  const char *data, uint32_t datalen) noexcept nogil:
         """Store a copy that the dmaster sent, or drop it if the chain is locked.
 
         It cannot wait for the lock, because the packet that revokes the copy may follow at once. Without the
         copy, the next client that reads the record asks the dmaster again.
         """
-        cdef Header here
+        cdef Header local
         cdef int found
-        if not header.flags & RO_HAVE_READONLY or header.dmaster == self.pnn or self.not_serving(db):
+        if not header.flags & RO_HAVE_READONLY or header.dmaster == self.pnn or self.is_blocked(db):
             return
         if header.dmaster >= self.node_flags.size():
             return
         self.keybuf.assign(key, keylen)
         if db.waits.count(self.keybuf) or not self.lock(db, key, keylen):
             return
-        found = self.read(db, key, keylen, &here)
-        if found == RECORD_ABSENT or (found == RECORD_FOUND and here.dmaster != self.pnn and here.rsn < header.rsn):
+        found = self.read(db, key, keylen, &local)
+        if found == RECORD_ABSENT \
+                or (found == RECORD_FOUND and local.dmaster != self.pnn and local.rsn < header.rsn):
             header.flags &= ~<uint32_t>(RO_FLAGS & ~RO_HAVE_READONLY)
             self.store(db, key, keylen, header, data, datalen)
         self.unlock(db, key, keylen)
@@ -164,12 +169,14 @@ cdef class Delegation(Calls):
     cdef cbool read_bitmap(self, Db *db, const char *key, uint32_t keylen) noexcept nogil:
         """Read into self.bitmap which nodes have copies. False if libtdb fails."""
         self.bitmap.clear()
-        if db.tracking == NULL or tdb_parse_record(db.tracking, as_data(key, keylen), copy_bits, &self.bitmap) == 0:
+        if db.tracking == NULL \
+                or tdb_parse_record(db.tracking, as_data(key, keylen), copy_bits, &self.bitmap) == 0:
             return True
         self.bitmap.clear()
         return tdb_error(db.tracking) == TDB_ERR_NOEXIST
 
-    cdef cbool holders(self, Db *db, const char *key, uint32_t keylen, vector[uint32_t] *pnns) noexcept nogil:
+    cdef cbool find_holders(self, Db *db, const char *key, uint32_t keylen,
+                            vector[uint32_t] *pnns) noexcept nogil:
         """Add the other nodes that have a copy to pnns, except deleted ones. False if libtdb fails."""
         cdef uint32_t pnn, count
         if not self.read_bitmap(db, key, keylen):
@@ -187,24 +194,24 @@ cdef class Delegation(Calls):
                     const char *p, size_t n) noexcept nogil:
         """Revoke the copies of a record and defer the call until that is done.
 
-        GO_ON if there are no copies.
+        NOT_HANDLED if there are no copies.
         """
         cdef vector[uint32_t] pnns
         self.keybuf.assign(key, keylen)
         if db.revoking.count(self.keybuf):
             self.defer(db, key, keylen, client_id, p, n)
             return DONE
-        if not self.holders(db, key, keylen, &pnns):
+        if not self.find_holders(db, key, keylen, &pnns):
             return FAILED
         if pnns.empty():
             if not self.clear_revoked(db, key, keylen, header):
                 return FAILED
-            return GO_ON
+            return NOT_HANDLED
         header.flags |= RO_REVOKING
         if not self.store_raw(db, key, keylen, header, self.data(), self.datalen()):
             return FAILED
         self.defer(db, key, keylen, client_id, p, n)
-        self.ask_revoke(db, key, keylen, header, &pnns)
+        self.request_revoke(db, key, keylen, header, &pnns)
         return DONE
 
     cdef cbool clear_revoked(self, Db *db, const char *key, uint32_t keylen, Header *header) noexcept nogil:
@@ -225,8 +232,8 @@ cdef class Delegation(Calls):
         self.keybuf.assign(key, keylen)
         self.enqueue(&db.revoking[self.keybuf], client_id, p, n)
 
-    cdef void ask_revoke(self, Db *db, const char *key, uint32_t keylen, Header *header,
-                         vector[uint32_t] *pnns) noexcept nogil:
+    cdef void request_revoke(self, Db *db, const char *key, uint32_t keylen, Header *header,
+                             vector[uint32_t] *pnns) noexcept nogil:
         """Send the upcall REVOKE.
 
         Its data: u32 keylen, u32 number of nodes, key, pnns, and the rec_buffer that these nodes must store.
@@ -234,7 +241,7 @@ cdef class Delegation(Calls):
         cdef string text
         cdef uint32_t datalen = HEADER_BYTES + self.datalen()
         cdef size_t at = 8 + <size_t>keylen
-        cdef Header recall = header[0]
+        cdef Header revoking_header = header[0]
         cdef char *q
         cdef size_t i
         text.resize(at + 4 * pnns.size() + BUFFER_DATA + RECORD_DATA + keylen + datalen)
@@ -255,14 +262,15 @@ cdef class Delegation(Calls):
         store32(q + 12, datalen)
         memcpy(q + RECORD_DATA, key, keylen)
         q += RECORD_DATA + keylen
-        recall.rsn -= 1
-        recall.flags = (header.flags & ~<uint32_t>RO_FLAGS) | MIGRATED_WITH_DATA
-        recall.save(q)
+        revoking_header.rsn -= 1
+        revoking_header.flags = (header.flags & ~<uint32_t>RO_FLAGS) | MIGRATED_WITH_DATA
+        revoking_header.save(q)
         if self.datalen() > 0:
             memcpy(q + HEADER_BYTES, self.data(), self.datalen())
         self.upcall(UPCALL_REVOKE, db.db_id, self.generation, text.data(), text.size())
 
-    cdef void submit_revoked(self, uint32_t db_id, const char *key, uint32_t keylen, cbool good) noexcept nogil:
+    cdef void submit_revoked(self, uint32_t db_id, const char *key, uint32_t keylen,
+                             cbool succeeded) noexcept nogil:
         """Wrap the result of a revocation in an internal packet, so that it can wait for the chain lock."""
         cdef string packet
         cdef char *p
@@ -271,14 +279,14 @@ cdef class Delegation(Calls):
         store32(p + AT_GENERATION, self.generation)
         store32(p + AT_OPERATION, OP_INTERNAL)
         store32(p + AT_REVOKED_DB_ID, db_id)
-        store32(p + AT_REVOKED_GOOD, good)
+        store32(p + AT_REVOKED_SUCCEEDED, succeeded)
         store32(p + AT_REVOKED_KEYLEN, keylen)
         memcpy(p + INTERNAL_DATA, key, keylen)
         self.handle(0, p, packet.size(), False)
 
-    cdef int revoked_packet(self, char *p, size_t n, cbool queued) noexcept nogil:
+    cdef int handle_revoked(self, char *p, size_t n, cbool queued) noexcept nogil:
         cdef Db *db = self.db(load32(p + AT_REVOKED_DB_ID))
-        cdef cbool good = load32(p + AT_REVOKED_GOOD)
+        cdef cbool succeeded = load32(p + AT_REVOKED_SUCCEEDED)
         cdef uint32_t keylen = load32(p + AT_REVOKED_KEYLEN)
         cdef const char *key = p + INTERNAL_DATA
         cdef Header header
@@ -288,21 +296,21 @@ cdef class Delegation(Calls):
         self.keybuf.assign(key, keylen)
         if not db.revoking.count(self.keybuf):
             return DONE
-        if self.not_serving(db):
+        if self.is_blocked(db):
             self.enqueue(&db.parked, 0, p, n)
             return DONE
-        if not queued and self.must_wait(db, key, keylen, 0, p, n):
+        if not queued and self.queue_behind_others(db, key, keylen, 0, p, n):
             return DONE
         if not self.lock(db, key, keylen):
-            return self.waits(db, key, keylen, LOCKED, 0, p, n, queued)
+            return self.queue_unless_done(db, key, keylen, LOCKED, 0, p, n, queued)
         found = self.read(db, key, keylen, &header)
         if found == RECORD_UNREADABLE:
             verdict = FAILED
         elif found == RECORD_FOUND and header.dmaster == self.pnn and header.flags & RO_REVOKING:
-            if good:
+            if succeeded:
                 if not self.clear_revoked(db, key, keylen, &header):
                     verdict = FAILED
-                elif self.client_writes(db, key, keylen):
+                elif self.has_local_writer(db, key, keylen):
                     self.note_arrival(db, key, keylen, self.data(), self.datalen())
             else:
                 header.flags &= ~<uint32_t>RO_REVOKING
@@ -310,49 +318,49 @@ cdef class Delegation(Calls):
                     verdict = FAILED
         self.unlock(db, key, keylen)
         if verdict == DONE:
-            self.repeat_deferred(db, key, keylen, good)
-        return self.waits(db, key, keylen, verdict, 0, p, n, queued)
+            self.retry_deferred(db, key, keylen, succeeded)
+        return self.queue_unless_done(db, key, keylen, verdict, 0, p, n, queued)
 
-    cdef cbool client_writes(self, Db *db, const char *key, uint32_t keylen) noexcept nogil:
+    cdef cbool has_local_writer(self, Db *db, const char *key, uint32_t keylen) noexcept nogil:
         """True if the first deferred write is a local client's.
 
         The record then gets a hold time, as if it had just arrived for that client.
         """
-        cdef deque[Queued] *waited
+        cdef deque[QueuedPacket] *deferred_calls
         cdef size_t i
         self.keybuf.assign(key, keylen)
-        waited = &db.revoking[self.keybuf]
-        for i in range(waited.size()):
-            if not load32(waited[0][i].bytes.data() + AT_CALL_FLAGS) & CALL_WANT_READONLY:
-                return waited[0][i].client_id != 0
+        deferred_calls = &db.revoking[self.keybuf]
+        for i in range(deferred_calls.size()):
+            if not load32(deferred_calls[0][i].bytes.data() + AT_CALL_FLAGS) & CALL_WANT_READONLY:
+                return deferred_calls[0][i].client_id != 0
         return False
 
-    cdef void repeat_deferred(self, Db *db, const char *key, uint32_t keylen, cbool good) noexcept nogil:
+    cdef void retry_deferred(self, Db *db, const char *key, uint32_t keylen, cbool succeeded) noexcept nogil:
         """Retry the deferred calls after a revocation: writes at once, reads a little later.
 
         Reads that came first would create copies again before any write. If not all copies could be revoked,
         all calls are repeated later.
         """
-        cdef deque[Queued] waited, writers
+        cdef deque[QueuedPacket] deferred_calls, writers
         cdef cbool reads
         self.keybuf.assign(key, keylen)
         it = db.revoking.find(self.keybuf)
         if it == db.revoking.end():
             return
-        waited.swap(dereference(it).second)
+        deferred_calls.swap(dereference(it).second)
         db.revoking.erase(it)
-        while not waited.empty():
-            reads = load32(waited.front().bytes.data() + AT_CALL_FLAGS) & CALL_WANT_READONLY
-            if good and not reads:
+        while not deferred_calls.empty():
+            reads = load32(deferred_calls.front().bytes.data() + AT_CALL_FLAGS) & CALL_WANT_READONLY
+            if succeeded and not reads:
                 writers.emplace_back()
-                writers.back().client_id = waited.front().client_id
-                writers.back().bytes.swap(waited.front().bytes)
+                writers.back().client_id = deferred_calls.front().client_id
+                writers.back().bytes.swap(deferred_calls.front().bytes)
             else:
-                self.late.emplace_back()
-                self.late.back().client_id = waited.front().client_id
-                self.late.back().bytes.swap(waited.front().bytes)
-            waited.pop_front()
-        self.replay_late()
+                self.retry_queue.emplace_back()
+                self.retry_queue.back().client_id = deferred_calls.front().client_id
+                self.retry_queue.back().bytes.swap(deferred_calls.front().bytes)
+            deferred_calls.pop_front()
+        self.schedule_retry()
         self.replay(&writers)
 
     cdef void forget_copies(self, Db *db) noexcept nogil:

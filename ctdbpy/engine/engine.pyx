@@ -39,14 +39,15 @@ from libcpp cimport bool as cbool
 from libcpp.deque cimport deque
 
 from ctdbpy.engine.engine_types cimport (
-    CONN_CLIENT, CONN_LINK_IN, CONN_LINK_OUT, Conn, Db, KeyWait, Queued, Traverse, Upcall, load32, store32,
+    CONN_CLIENT, CONN_LINK_IN, CONN_LINK_OUT, Conn, Db, KeyWait, QueuedPacket, Traverse, Upcall, load32,
+    store32,
 )
 from ctdbpy.engine.fields cimport AT_KEEPALIVE_UPTIME, AT_KEEPALIVE_VERSION
 from ctdbpy.store.libtdb cimport TDB_DATA, tdb_chainlock_mark, tdb_chainlock_unmark
-from ctdbpy.engine.core_api cimport RecordsPort
+from ctdbpy.engine.core_api cimport CoreApi
 from ctdbpy.engine.queues cimport DONE
 
-# Kinds of upcall: the first item of each tuple that `take_upcalls` returns. Two numbers and bytes follow it.
+# Kinds of upcall: the first item of each tuple that `pop_upcalls` returns. Two numbers and bytes follow it.
 CLIENT_CONTROL = 1    # client_id, 0, packet
 NODE_CONTROL = 2      # pnn, 0, packet
 NODE_REPLY = 3        # pnn, 0, packet
@@ -54,7 +55,7 @@ MESSAGE = 4           # pnn of the sender, srvid, data
 CLIENT_CLOSED = 5     # client_id, 0, reason
 LINK_CLOSED = 6       # link id, pnn, reason
 LOCK_WAIT = 7         # db_id, 0, key: have a waiter process take this chain lock
-COMPLAINT = 8         # db_id, pnn, b"dmaster" (ownership is inconsistent) or b"unstorable" (libtdb fails)
+FAULT = 8         # db_id, pnn, b"dmaster" (ownership is inconsistent) or b"unstorable" (libtdb fails)
 KEEPALIVE = 9         # pnn, 0, packet
 TRAVERSE_END = 10     # traverse id, pnn
 REVOKE = 11           # db_id, generation, data for `unpack_revoke`: revoke these copies, then call `revoked`
@@ -84,7 +85,7 @@ def unpack_revoke(bytes data not None):
     return data[8:8 + keylen], nodes, data[8 + keylen + 4 * count:]
 
 
-cdef class Engine(RecordsPort):
+cdef class Engine(CoreApi):
     """One node's records, messages and connections."""
 
     def __init__(self, uint32_t pnn):
@@ -95,7 +96,7 @@ cdef class Engine(RecordsPort):
     cdef void advance(self) noexcept nogil:
         """Run the timers that are due and handle the packets that this node sent to itself."""
         self.run_timers()
-        self.turn()
+        self.drain_loopback()
 
     def run(self, double now_s):
         """Run one turn at the given time. For callers that do not use the compiled poller."""
@@ -104,7 +105,7 @@ cdef class Engine(RecordsPort):
         self.now_us = <uint64_t>(now_s * 1e6 + 0.5)
         with nogil:
             self.advance()
-            self.release()
+            self.free_closed()
             for i in range(self.dirty.size()):
                 self.slots[self.dirty[i]].dirty = False
             self.dirty.clear()
@@ -113,7 +114,7 @@ cdef class Engine(RecordsPort):
     def deadline_s(self):
         """Time at which `run` is due next without new input; None for never."""
         cdef uint64_t due = self.next_due_us()
-        if not self.to_self.empty():
+        if not self.loopback.empty():
             return self.now_us / 1e6
         return due / 1e6 if due else None
 
@@ -148,29 +149,29 @@ cdef class Engine(RecordsPort):
     def close_client(self, uint32_t client_id, str reason):
         """Close a client's connection; the upcall CLIENT_CLOSED follows."""
         cdef Conn *conn = self.client(client_id)
-        cdef bytes why = reason.encode()
+        cdef bytes encoded = reason.encode()
         if conn != NULL:
-            self.end(conn, why)
+            self.close_conn(conn, encoded)
 
     def close_link(self, uint32_t link_id, str reason):
         """Close one direction of a link; the upcall LINK_CLOSED follows."""
         cdef Conn *conn = self.link(link_id)
-        cdef bytes why = reason.encode()
+        cdef bytes encoded = reason.encode()
         if conn != NULL:
-            self.end(conn, why)
+            self.close_conn(conn, encoded)
 
     cdef feed_conn(self, Conn *conn, bytes data):
         if conn == NULL or conn.closing:
             return
         if conn.kind == CONN_LINK_OUT:
-            self.end(conn, b"data on the outgoing side of a link")
+            self.close_conn(conn, b"data on the outgoing side of a link")
             return
-        cdef char *room = conn.inbound.reserve(len(data))
-        if room == NULL:
-            self.end(conn, b"out of memory for its receive buffer")
+        cdef char *buffer = conn.inbound.reserve(len(data))
+        if buffer == NULL:
+            self.close_conn(conn, b"out of memory for its receive buffer")
             return
-        memcpy(room, <char *>data, len(data))
-        self.received(conn, len(data))
+        memcpy(buffer, <char *>data, len(data))
+        self.handle_received(conn, len(data))
 
     def feed_client(self, uint32_t client_id, bytes data not None):
         """Process bytes from a client, in chunks of any size."""
@@ -180,7 +181,7 @@ cdef class Engine(RecordsPort):
         """Process bytes from a node, in chunks of any size."""
         self.feed_conn(self.link(link_id), data)
 
-    cdef bytes take_conn(self, Conn *conn):
+    cdef bytes pop_output(self, Conn *conn):
         if conn == NULL:
             return b""
         cdef bytes data = conn.out.data()[:conn.out.size()] if conn.out.size() else b""
@@ -188,28 +189,28 @@ cdef class Engine(RecordsPort):
         conn.dirty = False
         return data
 
-    def take_client(self, uint32_t client_id):
+    def pop_client_output(self, uint32_t client_id):
         """Remove and return the bytes to be sent to a client."""
-        return self.take_conn(self.client(client_id))
+        return self.pop_output(self.client(client_id))
 
-    def take_link(self, uint32_t link_id):
+    def pop_link_output(self, uint32_t link_id):
         """Remove and return the bytes to be sent to a node."""
-        return self.take_conn(self.link(link_id))
+        return self.pop_output(self.link(link_id))
 
     def client_backlog(self, uint32_t client_id):
         """Number of bytes that wait to be sent to a client; 0 if it is gone."""
         cdef Conn *conn = self.client(client_id)
         return conn.out.size() if conn != NULL else 0
 
-    def take_upcalls(self):
+    def pop_upcalls(self):
         """Remove and return all upcalls, oldest first: (kind, number, number, bytes)."""
-        cdef list taken = []
+        cdef list result = []
         cdef Upcall *call
         while not self.upcalls.empty():
             call = &self.upcalls.front()
-            taken.append((call.kind, call.a, call.b, <bytes>call.bytes))
+            result.append((call.kind, call.a, call.b, <bytes>call.bytes))
             self.upcalls.pop_front()
-        return taken
+        return result
 
     def lock_granted(self, uint32_t db_id, bytes key not None):
         """Handle the packets that wait for a chain lock, now that a waiter process holds it for this node.
@@ -225,7 +226,7 @@ cdef class Engine(RecordsPort):
         if it == db.waits.end():
             return
         wait = dereference(it).second
-        self.lock_dropped(db, wait)
+        self.clear_waiter(db, wait)
         tdb_chainlock_mark(db.tdb, as_data(key))
         with nogil:
             self.run_wait(db, wait)
@@ -241,13 +242,14 @@ cdef class Engine(RecordsPort):
         self.keybuf = key
         it = db.waits.find(self.keybuf)
         if it != db.waits.end():
-            self.lock_dropped(db, dereference(it).second)
+            self.clear_waiter(db, dereference(it).second)
 
     # -- packets that the core sends ---------------------------------------------------------
 
     cdef reply(self, Conn *conn, uint32_t reqid, int status, bytes data, bytes error):
         cdef size_t datalen = len(data), errorlen = len(error)
-        cdef char *p = self.reply_to(conn, reqid, <uint32_t>status, datalen, errorlen) if conn != NULL else NULL
+        cdef char *p = self.begin_control_reply(conn, reqid, <uint32_t>status, datalen, errorlen) \
+                if conn != NULL else NULL
         if p != NULL:
             memcpy(p, <char *>data, datalen)
             memcpy(p + datalen, <char *>error, errorlen)
@@ -265,7 +267,8 @@ cdef class Engine(RecordsPort):
                      uint32_t flags, bytes data):
         """Send a control to another node. Without a link it is dropped."""
         cdef size_t n = len(data)
-        cdef char *p = self.packet_to_node(pnn, OP_REQ_CONTROL, CONTROL_DATA + max(n, <size_t>4), reqid, self.pnn)
+        cdef char *p = self.begin_node_packet(pnn, OP_REQ_CONTROL, CONTROL_DATA + max(n, <size_t>4), reqid,
+                                              self.pnn)
         if p != NULL:
             self.fill_control(p, opcode, srvid, client_id, flags, <uint32_t>n)
             memcpy(p + CONTROL_DATA, <char *>data, n)
@@ -274,11 +277,11 @@ cdef class Engine(RecordsPort):
 
     def send_message(self, uint32_t destnode, uint64_t srvid, bytes data):
         """Send a message to a node or a broadcast address."""
-        self.message(destnode, srvid, self.pnn, <char *>data, <uint32_t>len(data))
+        self.route_message(destnode, srvid, self.pnn, <char *>data, <uint32_t>len(data))
 
     def send_keepalive(self, uint32_t pnn, uint32_t version, uint32_t uptime_s):
         """Send a keepalive; version is (major << 16) | minor."""
-        cdef char *p = self.packet_to_node(pnn, OP_KEEPALIVE, 40, 0, self.pnn)
+        cdef char *p = self.begin_node_packet(pnn, OP_KEEPALIVE, 40, 0, self.pnn)
         if p != NULL:
             store32(p + AT_KEEPALIVE_VERSION, version)
             store32(p + AT_KEEPALIVE_UPTIME, uptime_s)
@@ -305,11 +308,11 @@ cdef class Engine(RecordsPort):
     def register_srvid(self, uint32_t client_id, uint64_t srvid):
         cdef Conn *conn = self.client(client_id)
         if conn != NULL:
-            self.listen(conn, srvid)
+            self.subscribe(conn, srvid)
 
     def deregister_srvid(self, uint32_t client_id, uint64_t srvid):
         cdef Conn *conn = self.client(client_id)
-        return conn != NULL and self.unlisten(conn, srvid)
+        return conn != NULL and self.unsubscribe(conn, srvid)
 
     def has_srvid(self, uint32_t client_id, uint64_t srvid):
         cdef Conn *conn = self.client(client_id)
@@ -325,7 +328,7 @@ cdef class Engine(RecordsPort):
         self.deferred[client_id]
 
     def resume_calls(self, uint32_t client_id):
-        cdef deque[Queued] calls
+        cdef deque[QueuedPacket] calls
         calls.swap(self.deferred[client_id])
         self.deferred.erase(client_id)
         self.replay(&calls)
@@ -335,9 +338,9 @@ cdef class Engine(RecordsPort):
         cdef size_t deferred = self.deferred[client_id].size() if self.deferred.count(client_id) else 0
         return conn != NULL and conn.waiting > deferred
 
-    cdef int client_call(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
+    cdef int handle_client_call(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
         if self.deferred.empty() or not self.deferred.count(client_id):
-            return RecordsPort.client_call(self, client_id, p, n, queued)
+            return CoreApi.handle_client_call(self, client_id, p, n, queued)
         self.enqueue(&self.deferred[client_id], client_id, p, n)
         return DONE
 
@@ -378,7 +381,7 @@ cdef class Engine(RecordsPort):
         if finish:
             memset(end, 0, RECORD_DATA)
             store32(end, RECORD_DATA)
-            self.traverse_record(&self.traverses[traverse_id], end, RECORD_DATA)
+            self.deliver_traverse_record(&self.traverses[traverse_id], end, RECORD_DATA)
         self.traverses.erase(traverse_id)
 
     def forward_traverse(self, uint32_t traverse_id, bytes part):
@@ -390,7 +393,7 @@ cdef class Engine(RecordsPort):
             return
         while left >= RECORD_DATA:
             length = load32(p)
-            if length > left or not self.traverse_record(&self.traverses[traverse_id], p, length):
+            if length > left or not self.deliver_traverse_record(&self.traverses[traverse_id], p, length):
                 return
             p += length
             left -= length
@@ -414,7 +417,7 @@ cdef class Engine(RecordsPort):
 
     cdef void send_traverse_record(self, uint32_t pnn, uint32_t traverse_id, const char *record,
                                    uint32_t n) noexcept nogil:
-        cdef char *p = self.packet_to_node(pnn, OP_REQ_CONTROL, CONTROL_DATA + n, 0, self.pnn)
+        cdef char *p = self.begin_node_packet(pnn, OP_REQ_CONTROL, CONTROL_DATA + n, 0, self.pnn)
         if p == NULL:
             return
         self.fill_control(p, CONTROL_TRAVERSE_DATA, 0, 0, CONTROL_NOREPLY, n)

@@ -28,7 +28,7 @@ inline void store64(void *p, uint64_t v) { memcpy(p, &v, 8); }
 struct Buffer {
     static const size_t kept_bytes = 1 << 20;
     char *base = nullptr;
-    size_t start = 0, end = 0, room = 0;
+    size_t start = 0, end = 0, capacity = 0;
 
     Buffer() {}
     Buffer(const Buffer &) = delete;
@@ -40,33 +40,33 @@ struct Buffer {
 
     // Make room for n more bytes after `end`. Returns nullptr if memory runs out.
     char *reserve(size_t n) {
-        if (room - end >= n) return base + end;
+        if (capacity - end >= n) return base + end;
         // Move the bytes to the front only if at least as many have been consumed. Otherwise a long backlog
         // that drains slowly would be moved again for every packet.
         if (start >= end - start && start > 0) {
             memmove(base, base + start, end - start);
             end -= start;
             start = 0;
-            if (room - end >= n) return base + end;
+            if (capacity - end >= n) return base + end;
         }
-        size_t wanted = room ? room * 2 : 4096;
-        while (wanted - end < n) wanted *= 2;
-        char *bigger = static_cast<char *>(realloc(base, wanted));
+        size_t new_size = capacity ? capacity * 2 : 4096;
+        while (new_size - end < n) new_size *= 2;
+        char *bigger = static_cast<char *>(realloc(base, new_size));
         if (!bigger) return nullptr;
         base = bigger;
-        room = wanted;
+        capacity = new_size;
         return base + end;
     }
     void consume(size_t n) {
         start += n;
         if (start == end) {
             start = end = 0;
-            if (room > kept_bytes) { free(base); base = nullptr; room = 0; }
+            if (capacity > kept_bytes) { free(base); base = nullptr; capacity = 0; }
         }
     }
     void clear() {
         start = end = 0;
-        if (room > kept_bytes) { free(base); base = nullptr; room = 0; }
+        if (capacity > kept_bytes) { free(base); base = nullptr; capacity = 0; }
     }
     bool assign(const void *p, size_t n) {
         start = end = 0;
@@ -106,7 +106,7 @@ struct Conn {
     bool dirty = false;          // `out` has bytes that this turn of the loop has not written yet
     bool blocked = false;        // the last write was short; wait for EPOLLOUT
     bool closing = false;        // no more input; freed at the end of the turn
-    std::string why;
+    std::string reason;
     std::vector<uint64_t> srvids;
     std::vector<uint64_t> tunnels;
     uint64_t packets_in = 0;
@@ -115,7 +115,7 @@ struct Conn {
 };
 
 // A packet that waits for a lock, for a record in flight, or for the end of a recovery.
-struct Queued {
+struct QueuedPacket {
     uint32_t client_id = 0;      // 0: from a node
     std::string bytes;
 };
@@ -124,25 +124,25 @@ struct Queued {
 struct KeyWait {
     uint32_t db_id = 0;
     std::string key;
-    std::deque<Queued> packets;
+    std::deque<QueuedPacket> packets;
     uint64_t due_us = 0;
     uint64_t since_us = 0;
     uint32_t attempts = 0;
     bool holding = false;        // waits for the end of the record's hold time (due_us), not for a lock
-    bool asked = false;          // a waiter process has been asked to take the lock
+    bool has_waiter = false;          // a waiter process has been asked to take the lock
     bool in_timers = false;
 };
 
 // A call that this node has sent to another node on behalf of a client.
-struct Pending {
+struct PendingCall {
     bool used = false;
-    uint32_t turn = 0;           // upper bits of the reqid, so that late replies do not match
+    uint32_t serial = 0;           // upper bits of the reqid, so that late replies do not match
     uint32_t client_id = 0;      // 0: the client is gone, or the engine itself made the call
     uint32_t db_id = 0;
     uint64_t start_us = 0;
     bool readonly = false;       // asked for a read-only copy
     // The last known dmaster. This node's own pnn if the reply is not to be counted as a hit or miss.
-    uint32_t supposed = 0;
+    uint32_t expected_dmaster = 0;
     std::string key;
     std::string packet;          // the client's packet, to send it again after a recovery
 };
@@ -161,7 +161,7 @@ struct Latency {
 struct HotKey { uint32_t count = 0; std::string key; };
 
 // How often a key migrated to this node within the current second.
-struct Migrations { uint64_t hash = 0; uint32_t second = 0, count = 0; };
+struct MigrationCounter { uint64_t hash = 0; uint32_t second = 0, count = 0; };
 
 // A record that has just arrived. The hash shows whether its data has changed since.
 struct Arrival { uint64_t hash = 0; uint64_t at_us = 0; uint64_t data_hash = 0; };
@@ -187,33 +187,33 @@ struct Db {
     uint32_t generation = 0;
     bool frozen = false;
     std::unordered_map<std::string, KeyWait *> waits;
-    std::unordered_map<std::string, std::deque<Queued>> in_flight;
-    std::unordered_map<std::string, std::deque<Queued>> revoking;
-    std::deque<Queued> parked;         // packets that wait for the thaw or the end of a recovery
+    std::unordered_map<std::string, std::deque<QueuedPacket>> in_flight;
+    std::unordered_map<std::string, std::deque<QueuedPacket>> revoking;
+    std::deque<QueuedPacket> parked;         // packets that wait for the thaw or the end of a recovery
     std::unordered_map<std::string, std::string> deletions;
     std::unordered_map<std::string, Sticky> sticky;
-    std::vector<Migrations> migrations;
+    std::vector<MigrationCounter> migrations;
     std::vector<HotKey> hot;
     std::vector<Arrival> arrivals;
     DbStats stats;
 };
 
 // A control that a client has sent to another node.
-struct Relay {
+struct ForwardedControl {
     uint32_t pnn = 0, client_id = 0;
     uint32_t reqid = 0;          // as the client sent it
     uint64_t due_us = 0;
 };
 
 // A client's PUSH_RECORD that waits for the answers of other nodes.
-struct Push {
+struct PendingPush {
     uint32_t client_id = 0;
     size_t unanswered = 0;
     std::string packet;
 };
 
 // A parsed push. Key and value point into the packet.
-struct Pushed {
+struct PushedRecord {
     uint32_t opcode = 0, generation = 0, keylen = 0, valuelen = 0;
     Db *db = nullptr;
     Header header;

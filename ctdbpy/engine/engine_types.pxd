@@ -21,7 +21,7 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
 
     cppclass Buffer:
         char *base
-        size_t start, end, room
+        size_t start, end, capacity
         size_t size()
         char *data()
         char *reserve(size_t n)
@@ -48,28 +48,28 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
         Buffer inbound "in"
         Buffer out
         cbool dirty, blocked, closing
-        string why
+        string reason
         vector[uint64_t] srvids
         vector[uint64_t] tunnels
         uint64_t packets_in
         uint32_t waiting
         size_t waiting_bytes
 
-    cppclass Queued:
+    cppclass QueuedPacket:
         uint32_t client_id
         string bytes
 
     cppclass KeyWait:
         uint32_t db_id
         string key
-        deque[Queued] packets
+        deque[QueuedPacket] packets
         uint64_t due_us, since_us
         uint32_t attempts
-        cbool holding, asked, in_timers
+        cbool holding, has_waiter, in_timers
 
-    cppclass Pending:
+    cppclass PendingCall:
         cbool used, readonly
-        uint32_t turn, client_id, db_id, supposed
+        uint32_t serial, client_id, db_id, expected_dmaster
         uint64_t start_us
         string key, packet
 
@@ -83,7 +83,7 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
         uint32_t count
         string key
 
-    cppclass Migrations:
+    cppclass MigrationCounter:
         uint64_t hash
         uint32_t second, count
 
@@ -111,26 +111,26 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
         uint32_t generation
         cbool frozen
         unordered_map[string, KeyWait *] waits
-        unordered_map[string, deque[Queued]] in_flight
-        unordered_map[string, deque[Queued]] revoking
-        deque[Queued] parked
+        unordered_map[string, deque[QueuedPacket]] in_flight
+        unordered_map[string, deque[QueuedPacket]] revoking
+        deque[QueuedPacket] parked
         unordered_map[string, string] deletions
         unordered_map[string, Sticky] sticky
-        vector[Migrations] migrations
+        vector[MigrationCounter] migrations
         vector[HotKey] hot
         vector[Arrival] arrivals
         DbStats stats
 
-    cppclass Relay:
+    cppclass ForwardedControl:
         uint32_t pnn, client_id, reqid
         uint64_t due_us
 
-    cppclass Push:
+    cppclass PendingPush:
         uint32_t client_id
         size_t unanswered
         string packet
 
-    cppclass Pushed:
+    cppclass PushedRecord:
         uint32_t opcode, generation, keylen, valuelen
         Db *db
         Header header

@@ -16,11 +16,12 @@ from libcpp.string cimport string
 
 from ctdbpy.engine.engine_types cimport CONN_CLIENT, Conn, Db, Header, load32, load64, store32, store64
 from ctdbpy.engine.fields cimport (
-    AT_CONTROL_CLIENT_ID, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_CONTROL_PAD, AT_CONTROL_SRVID,
-    AT_DESTNODE, AT_REPLY_DATA, AT_REPLY_DATALEN, AT_REPLY_ERRORLEN, AT_REPLY_STATUS, AT_REQID,
+    AT_CONTROL_CLIENT_ID, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_CONTROL_PAD,
+    AT_CONTROL_SRVID, AT_DESTNODE, AT_REPLY_DATA, AT_REPLY_DATALEN, AT_REPLY_ERRORLEN, AT_REPLY_STATUS,
+    AT_REQID,
 )
 from ctdbpy.engine.ownership cimport Ownership
-from ctdbpy.engine.records cimport DB_EVERYWHERE, DELETIONS_MAX
+from ctdbpy.engine.records cimport DB_NON_VOLATILE, DELETIONS_MAX
 
 cdef enum:
     OP_REPLY_CONTROL = 8
@@ -38,22 +39,22 @@ cdef enum:
 cdef uint32_t CURRENT_NODE = 0xF0000001
 
 
-cdef class Answers(Ownership):
+cdef class FastControls(Ownership):
     """Answers controls in the record engine, if it can."""
 
-    cdef void client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
+    cdef void handle_client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
         cdef uint32_t destnode
         if n >= CONTROL_DATA:
             destnode = load32(p + AT_DESTNODE)
             if (destnode == CURRENT_NODE or destnode == self.pnn) and self.answer_control(conn, p, n):
                 return
-        Ownership.client_control(self, conn, p, n)
+        Ownership.handle_client_control(self, conn, p, n)
 
-    cdef void node_control(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
+    cdef void handle_node_control(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
         if pnn < self.links_out.size() and self.links_out[pnn] >= 0 \
                 and self.answer_control(self.slots[self.links_out[pnn]], p, n):
             return
-        Ownership.node_control(self, pnn, p, n)
+        Ownership.handle_node_control(self, pnn, p, n)
 
     cdef void fill_control(self, char *p, uint32_t opcode, uint64_t srvid, uint32_t client_id, uint32_t flags,
                            uint32_t datalen) noexcept nogil:
@@ -64,11 +65,12 @@ cdef class Answers(Ownership):
         store32(p + AT_CONTROL_FLAGS, flags)
         store32(p + AT_CONTROL_DATALEN, datalen)
 
-    cdef char *reply_to(self, Conn *conn, uint32_t reqid, uint32_t status, size_t datalen,
-                        size_t errorlen) noexcept nogil:
+    cdef char *begin_control_reply(self, Conn *conn, uint32_t reqid, uint32_t status, size_t datalen,
+                                   size_t errorlen) noexcept nogil:
         """Begin a control's reply. Returns where to write data and error text; NULL if it cannot be sent."""
-        cdef char *p = self.packet_to(conn, OP_REPLY_CONTROL, REPLY_CONTROL_DATA + max(datalen + errorlen, <size_t>4),
-                                      reqid, self.pnn if conn.kind == CONN_CLIENT else conn.pnn, self.pnn)
+        cdef char *p = self.begin_packet(conn, OP_REPLY_CONTROL,
+                                         REPLY_CONTROL_DATA + max(datalen + errorlen, <size_t>4), reqid,
+                                         self.pnn if conn.kind == CONN_CLIENT else conn.pnn, self.pnn)
         if p == NULL:
             return NULL
         store32(p + AT_REPLY_STATUS, status)
@@ -77,7 +79,7 @@ cdef class Answers(Ownership):
         store32(p + AT_REPLY_DATA, 0)
         return p + REPLY_CONTROL_DATA
 
-    cdef cbool answer_control(self, Conn *asker, char *p, size_t n) noexcept nogil:
+    cdef cbool answer_control(self, Conn *requester_conn, char *p, size_t n) noexcept nogil:
         """Execute a control and answer it. False if the core has to do it."""
         cdef uint32_t opcode, length
         if n < CONTROL_DATA:
@@ -87,12 +89,12 @@ cdef class Answers(Ownership):
             return False
         if opcode == GETVNNMAP:
             # smbd sends it before each push. The leader's must not overtake its SETVNNMAP in the core.
-            if asker.kind != CONN_CLIENT or length or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY:
+            if requester_conn.kind != CONN_CLIENT or length or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY:
                 return False
-            self.answer_vnnmap(asker, load32(p + AT_REQID))
+            self.answer_vnnmap(requester_conn, load32(p + AT_REQID))
             return True
         if opcode == SCHEDULE_FOR_DELETION:
-            if not self.schedule_here(p + CONTROL_DATA, length):
+            if not self.handle_schedule_deletion(p + CONTROL_DATA, length):
                 return False
         elif opcode == CHECK_PID_SRVID:
             if length != PID_SRVID_BYTES \
@@ -101,12 +103,12 @@ cdef class Answers(Ownership):
         else:
             return False
         if not load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY:
-            self.reply_to(asker, load32(p + AT_REQID), 0, 0, 0)
+            self.begin_control_reply(requester_conn, load32(p + AT_REQID), 0, 0, 0)
         return True
 
-    cdef void answer_vnnmap(self, Conn *asker, uint32_t reqid) noexcept nogil:
+    cdef void answer_vnnmap(self, Conn *requester_conn, uint32_t reqid) noexcept nogil:
         cdef size_t i, count = self.lmasters.size()
-        cdef char *q = self.reply_to(asker, reqid, 0, 8 + 4 * count, 0)
+        cdef char *q = self.begin_control_reply(requester_conn, reqid, 0, 8 + 4 * count, 0)
         if q == NULL:
             return
         store32(q, self.generation)
@@ -114,27 +116,27 @@ cdef class Answers(Ownership):
         for i in range(count):
             store32(q + 8 + 4 * i, self.lmasters[i])
 
-    cdef cbool schedule_here(self, const char *data, uint32_t n) noexcept nogil:
+    cdef cbool handle_schedule_deletion(self, const char *data, uint32_t n) noexcept nogil:
         cdef Db *db
         if n < KEY_DATA or load32(data + 32) != n - KEY_DATA:
             return False
         db = self.db(load32(data))
         if db == NULL:
             return False
-        self.schedule_deleting(db, data + 8, data + KEY_DATA, n - KEY_DATA)
+        self.queue_deletion(db, data + 8, data + KEY_DATA, n - KEY_DATA)
         return True
 
-    cdef void schedule_deleting(self, Db *db, const char *header, const char *key, size_t keylen) noexcept nogil:
+    cdef void queue_deletion(self, Db *db, const char *header, const char *key, size_t keylen) noexcept nogil:
         """Queue an empty record for vacuuming, unless a newer version of it is queued already."""
-        cdef Header queued, late
-        if keylen == 0 or db.flags & DB_EVERYWHERE or db.deletions.size() >= DELETIONS_MAX:
+        cdef Header queued, incoming
+        if keylen == 0 or db.flags & DB_NON_VOLATILE or db.deletions.size() >= DELETIONS_MAX:
             return
         self.keybuf.assign(key, keylen)
         it = db.deletions.find(self.keybuf)
         if it != db.deletions.end():
             queued.load(dereference(it).second.data())
-            late.load(header)
-            if late.rsn < queued.rsn:
+            incoming.load(header)
+            if incoming.rsn < queued.rsn:
                 return
         db.deletions[self.keybuf].assign(header, HEADER_BYTES)
 

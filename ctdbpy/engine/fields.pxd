@@ -26,7 +26,7 @@ cdef enum:
     AT_REPLY_DATA = 44
     # REQ_DMASTER. REPLY_DMASTER has no new dmaster, so its lengths come earlier.
     AT_DMASTER_DB_ID = 32
-    AT_DMASTER_FORMER = 36
+    AT_DMASTER_OLD = 36
     AT_DMASTER_RSN = 40
     AT_DMASTER_NEW = 48
     AT_DMASTER_KEYLEN = 52
@@ -51,5 +51,5 @@ cdef enum:
     AT_TUNNEL_DATALEN = 44
     # Internal packet that reports the result of revoking read-only copies
     AT_REVOKED_DB_ID = 32
-    AT_REVOKED_GOOD = 36
+    AT_REVOKED_SUCCEEDED = 36
     AT_REVOKED_KEYLEN = 40

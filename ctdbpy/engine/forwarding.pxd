@@ -5,15 +5,15 @@ from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
 from libcpp.map cimport map as ordered_map
 
-from ctdbpy.engine.fast_controls cimport Answers
-from ctdbpy.engine.engine_types cimport Conn, Relay
+from ctdbpy.engine.fast_controls cimport FastControls
+from ctdbpy.engine.engine_types cimport Conn, ForwardedControl
 
-cdef class Relays(Answers):
-    cdef ordered_map[uint32_t, Relay] relays       # by the reqid of the packet to the other node
+cdef class ControlForwarding(FastControls):
+    cdef ordered_map[uint32_t, ForwardedControl] forwarded  # by the reqid of the packet to the other node
     cdef uint32_t last_reqid
-    cdef uint64_t relay_limit_us
+    cdef uint64_t control_timeout_us
 
-    cdef cbool relay(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil
-    cdef void relayed(self, uint32_t pnn, const char *p, size_t n) noexcept nogil
-    cdef void fail_relay(self, Relay *relay, const char *why) noexcept nogil
+    cdef cbool forward_control(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil
+    cdef void forward_reply(self, uint32_t pnn, const char *p, size_t n) noexcept nogil
+    cdef void fail_forwarded(self, ForwardedControl *control, const char *reason) noexcept nogil
     cdef uint32_t new_reqid(self) noexcept nogil

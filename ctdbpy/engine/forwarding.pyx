@@ -15,8 +15,8 @@ from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memcpy, strlen
 from libcpp cimport bool as cbool
 
-from ctdbpy.engine.fast_controls cimport Answers
-from ctdbpy.engine.engine_types cimport CONN_CLIENT, Conn, Relay, load32, store32
+from ctdbpy.engine.fast_controls cimport FastControls
+from ctdbpy.engine.engine_types cimport CONN_CLIENT, Conn, ForwardedControl, load32, store32
 from ctdbpy.engine.fields cimport (
     AT_BODY, AT_CONTROL_CLIENT_ID, AT_CONTROL_DATALEN, AT_CONTROL_FLAGS, AT_CONTROL_OPCODE, AT_DESTNODE,
     AT_REPLY_DATALEN, AT_REPLY_ERRORLEN, AT_REPLY_STATUS, AT_REQID,
@@ -30,96 +30,98 @@ cdef enum:
     CHECK_PID_SRVID = 151
     NODE_DISCONNECTED = 0x01
     # Controls beyond this limit go through the core.
-    RELAYS_MAX = 100000
+    FORWARDED_MAX = 100000
 
-cdef uint32_t RELAYED = 0x80000000
+cdef uint32_t ENGINE_REQID_BIT = 0x80000000
 cdef uint32_t FAILED = 0xFFFFFFFF
 
 
-cdef class Relays(Answers):
+cdef class ControlForwarding(FastControls):
     """Controls that wait for the answer of another node."""
 
     def __cinit__(self):
-        self.relay_limit_us = 60 * 1000000
+        self.control_timeout_us = 60 * 1000000
 
-    cdef void client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
+    cdef void handle_client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
         cdef uint32_t pnn = load32(p + AT_DESTNODE)
-        if pnn < self.node_flags.size() and pnn != self.pnn and self.relay(conn, pnn, p, n):
+        if pnn < self.node_flags.size() and pnn != self.pnn and self.forward_control(conn, pnn, p, n):
             return
-        Answers.client_control(self, conn, p, n)
+        FastControls.handle_client_control(self, conn, p, n)
 
-    cdef cbool relay(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil:
+    cdef cbool forward_control(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil:
         """Send a client's control to another node. False if the core has to do it, or to refuse it."""
-        cdef Relay *relay
+        cdef ForwardedControl *control
         cdef uint32_t reqid
         cdef char *q
         if n < CONTROL_DATA or load32(p + AT_CONTROL_OPCODE) != CHECK_PID_SRVID \
                 or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA \
-                or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY or self.node_flags[pnn] & NODE_DISCONNECTED \
-                or not self.reachable(pnn) or self.relays.size() >= RELAYS_MAX:
+                or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY \
+                or self.node_flags[pnn] & NODE_DISCONNECTED or not self.is_reachable(pnn) \
+                or self.forwarded.size() >= FORWARDED_MAX:
             return False
-        if pnn < self.far.size() and self.far[pnn]:
+        if pnn < self.remote.size() and self.remote[pnn]:
             # If the link to another site breaks, the core has to decide on the answer.
             return False
         reqid = self.new_reqid()
-        q = self.packet_to_node(pnn, OP_REQ_CONTROL, n, reqid, self.pnn)
+        q = self.begin_node_packet(pnn, OP_REQ_CONTROL, n, reqid, self.pnn)
         if q == NULL:
             return False
         memcpy(q + AT_BODY, p + AT_BODY, n - AT_BODY)
         store32(q + AT_CONTROL_CLIENT_ID, conn.id)
-        relay = &self.relays[reqid]
-        relay.pnn = pnn
-        relay.client_id = conn.id
-        relay.reqid = load32(p + AT_REQID)
-        relay.due_us = self.now_us + self.relay_limit_us
+        control = &self.forwarded[reqid]
+        control.pnn = pnn
+        control.client_id = conn.id
+        control.reqid = load32(p + AT_REQID)
+        control.due_us = self.now_us + self.control_timeout_us
         return True
 
     cdef uint32_t new_reqid(self) noexcept nogil:
         """A new request id for a control whose reply the engine handles itself."""
-        self.last_reqid = (self.last_reqid + 1) | RELAYED
+        self.last_reqid = (self.last_reqid + 1) | ENGINE_REQID_BIT
         return self.last_reqid
 
-    cdef void node_reply(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
-        if load32(p + AT_REQID) & RELAYED:
-            self.relayed(pnn, p, n)
+    cdef void handle_node_reply(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
+        if load32(p + AT_REQID) & ENGINE_REQID_BIT:
+            self.forward_reply(pnn, p, n)
         else:
-            Answers.node_reply(self, pnn, p, n)
+            FastControls.handle_node_reply(self, pnn, p, n)
 
-    cdef void relayed(self, uint32_t pnn, const char *p, size_t n) noexcept nogil:
+    cdef void forward_reply(self, uint32_t pnn, const char *p, size_t n) noexcept nogil:
         """Forward a node's reply to the client, unless the control has timed out."""
         cdef Conn *conn
         cdef char *q
         cdef uint32_t datalen = load32(p + AT_REPLY_DATALEN), errorlen = load32(p + AT_REPLY_ERRORLEN)
-        it = self.relays.find(load32(p + AT_REQID))
-        if it == self.relays.end() or dereference(it).second.pnn != pnn:
+        it = self.forwarded.find(load32(p + AT_REQID))
+        if it == self.forwarded.end() or dereference(it).second.pnn != pnn:
             return
         if <uint64_t>datalen + errorlen > n - REPLY_CONTROL_DATA:
-            self.fail_relay(&dereference(it).second, b"the answer is shorter than its fields")
+            self.fail_forwarded(&dereference(it).second, b"the answer is shorter than its fields")
         else:
             conn = self.client(dereference(it).second.client_id)
             if conn != NULL:
-                q = self.reply_to(conn, dereference(it).second.reqid, load32(p + AT_REPLY_STATUS), datalen, errorlen)
+                q = self.begin_control_reply(conn, dereference(it).second.reqid, load32(p + AT_REPLY_STATUS),
+                                             datalen, errorlen)
                 if q != NULL:
                     memcpy(q, p + REPLY_CONTROL_DATA, datalen + errorlen)
-        self.relays.erase(it)
+        self.forwarded.erase(it)
 
-    cdef void fail_relay(self, Relay *relay, const char *why) noexcept nogil:
-        cdef Conn *conn = self.client(relay.client_id)
+    cdef void fail_forwarded(self, ForwardedControl *control, const char *reason) noexcept nogil:
+        cdef Conn *conn = self.client(control.client_id)
         cdef char *q
         if conn != NULL:
-            q = self.reply_to(conn, relay.reqid, FAILED, 0, strlen(why))
+            q = self.begin_control_reply(conn, control.reqid, FAILED, 0, strlen(reason))
             if q != NULL:
-                memcpy(q, why, strlen(why))
+                memcpy(q, reason, strlen(reason))
 
-    cdef void forget(self, Conn *conn) noexcept nogil:
-        Answers.forget(self, conn)
+    cdef void cleanup_conn(self, Conn *conn) noexcept nogil:
+        FastControls.cleanup_conn(self, conn)
         if conn.kind == CONN_CLIENT:
             return
-        it = self.relays.begin()
-        while it != self.relays.end():
+        it = self.forwarded.begin()
+        while it != self.forwarded.end():
             if dereference(it).second.pnn == conn.pnn:
-                self.fail_relay(&dereference(it).second, b"node is disconnected")
-                it = self.relays.erase(it)
+                self.fail_forwarded(&dereference(it).second, b"node is disconnected")
+                it = self.forwarded.erase(it)
             else:
                 postincrement(it)
 
@@ -127,15 +129,15 @@ cdef class Relays(Answers):
 
     cdef void run_timers(self) noexcept nogil:
         # The map is in order of sending, except when request ids wrap around.
-        while not self.relays.empty() and dereference(self.relays.begin()).second.due_us <= self.now_us:
-            self.fail_relay(&dereference(self.relays.begin()).second, b"ctdb_control timed out")
-            self.relays.erase(self.relays.begin())
-        Answers.run_timers(self)
+        while not self.forwarded.empty() and dereference(self.forwarded.begin()).second.due_us <= self.now_us:
+            self.fail_forwarded(&dereference(self.forwarded.begin()).second, b"ctdb_control timed out")
+            self.forwarded.erase(self.forwarded.begin())
+        FastControls.run_timers(self)
 
     cdef uint64_t next_due_us(self) noexcept nogil:
-        cdef uint64_t due = Answers.next_due_us(self)
-        if self.relays.empty():
+        cdef uint64_t due = FastControls.next_due_us(self)
+        if self.forwarded.empty():
             return due
         if due == 0:
-            return dereference(self.relays.begin()).second.due_us
-        return min(due, dereference(self.relays.begin()).second.due_us)
+            return dereference(self.forwarded.begin()).second.due_us
+        return min(due, dereference(self.forwarded.begin()).second.due_us)

@@ -17,8 +17,8 @@ from cython.operator cimport dereference, postincrement
 from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
 
-from ctdbpy.engine.engine_types cimport Arrival, Db, HotKey, Migrations, Sticky, hash64
-from ctdbpy.engine.records cimport DB_EVERYWHERE, DB_STICKY, RecordStore
+from ctdbpy.engine.engine_types cimport Arrival, Db, HotKey, MigrationCounter, Sticky, hash64
+from ctdbpy.engine.records cimport DB_NON_VOLATILE, DB_STICKY, RecordStore
 
 cdef enum:
     HOT_KEYS = 10
@@ -31,7 +31,7 @@ cdef enum:
     RELIEF_STEP_US = 50
 
 
-cdef class Relief(RecordStore):
+cdef class HotRecords(RecordStore):
     """Counts migrations and decides how long a record stays."""
 
     cdef uint32_t count_migration(self, Db *db, const char *key, uint32_t keylen) noexcept nogil:
@@ -39,15 +39,15 @@ cdef class Relief(RecordStore):
         cdef uint64_t hashed = hash64(key, keylen)
         cdef uint32_t second = <uint32_t>(self.now_us // 1000000)
         cdef size_t i, base = <size_t>(hashed & (MIGRATION_SETS - 1)) * MIGRATION_WAYS
-        cdef Migrations *slot
-        cdef Migrations *found = NULL
+        cdef MigrationCounter *slot
+        cdef MigrationCounter *found = NULL
         if db.migrations.size() == 0:
             db.migrations.resize(MIGRATION_SETS * MIGRATION_WAYS)
         for i in range(base, base + MIGRATION_WAYS):
             slot = &db.migrations[i]
             if slot.second == second and slot.hash == hashed and slot.count > 0:
                 slot.count += 1
-                self.note_hot(db, key, keylen, slot.count)
+                self.update_hot_keys(db, key, keylen, slot.count)
                 return slot.count
             # Take a slot of an earlier second, or else the one with the lowest count.
             if slot.second != second:
@@ -58,10 +58,10 @@ cdef class Relief(RecordStore):
                 found = slot
         found.hash = hashed
         found.count = 1
-        self.note_hot(db, key, keylen, 1)
+        self.update_hot_keys(db, key, keylen, 1)
         return 1
 
-    cdef void note_hot(self, Db *db, const char *key, uint32_t keylen, uint32_t count) noexcept nogil:
+    cdef void update_hot_keys(self, Db *db, const char *key, uint32_t keylen, uint32_t count) noexcept nogil:
         """Keep the ten keys with the most migrations within one second, in ascending order."""
         cdef size_t i
         cdef HotKey moving
@@ -105,7 +105,7 @@ cdef class Relief(RecordStore):
         arrival.at_us = self.now_us
         arrival.data_hash = hash64(data, datalen)
 
-    cdef void settle(self, Db *db, const char *key, uint32_t keylen, uint32_t waiters) noexcept nogil:
+    cdef void pin_if_hot(self, Db *db, const char *key, uint32_t keylen, uint32_t waiters) noexcept nogil:
         """Pin a record that has just arrived to this node, if it is sticky or contended.
 
         waiters: number of further calls here that wait for it.
@@ -122,7 +122,7 @@ cdef class Relief(RecordStore):
                 else:
                     db.sticky.erase(it)
         if sticky == NULL and self.relief_moves and moves >= self.relief_moves and waiters > 0 \
-                and not db.flags & DB_EVERYWHERE:
+                and not db.flags & DB_NON_VOLATILE:
             sticky = self.make_sticky(db, key, keylen, self.relief_us)
             if sticky != NULL:
                 sticky.relieved = True
@@ -158,7 +158,8 @@ cdef class Relief(RecordStore):
                 until = dereference(it).second.pinned_until_us
         return until
 
-    cdef Sticky *make_sticky(self, Db *db, const char *key, uint32_t keylen, uint64_t duration_us) noexcept nogil:
+    cdef Sticky *make_sticky(self, Db *db, const char *key, uint32_t keylen,
+                             uint64_t duration_us) noexcept nogil:
         """Make a record sticky for duration_us. Returns NULL if too many records are sticky already."""
         cdef Sticky *sticky
         if db.sticky.size() >= STICKY_KEYS_MAX:

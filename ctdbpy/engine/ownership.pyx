@@ -25,13 +25,15 @@ from ctdbpy.engine.calls cimport (
     CALL_DATA, CALL_FETCH_WITH_HEADER, CALL_VACUUM, CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL,
     OP_REPLY_DMASTER, OP_REPLY_ERROR, OP_REQ_CALL, OP_REQ_DMASTER, REPLY_CALL_DATA,
 )
-from ctdbpy.engine.delegation cimport GO_ON, OP_INTERNAL, Delegation
-from ctdbpy.engine.engine_types cimport Conn, Db, Header, Pending, hop_bucket, load32, load64, store32, store64
+from ctdbpy.engine.delegation cimport NOT_HANDLED, OP_INTERNAL, Delegation
+from ctdbpy.engine.engine_types cimport (
+    Conn, Db, Header, PendingCall, hop_bucket, load32, load64, store32, store64,
+)
 from ctdbpy.engine.fields cimport (
-    AT_CALL_DATALEN, AT_CALL_DB_ID, AT_CALL_FLAGS, AT_CALL_HOPCOUNT, AT_CALL_ID, AT_CALL_KEYLEN, AT_DMASTER_DATALEN,
-    AT_DMASTER_DB_ID, AT_DMASTER_FORMER, AT_DMASTER_KEYLEN, AT_DMASTER_NEW, AT_DMASTER_RSN, AT_GENERATION,
-    AT_MESSAGE_DATALEN, AT_MESSAGE_SRVID, AT_OPERATION, AT_REPLY_DATALEN, AT_REPLY_DMASTER_DATALEN,
-    AT_REPLY_DMASTER_KEYLEN, AT_REPLY_STATUS, AT_REQID, AT_SRCNODE,
+    AT_CALL_DATALEN, AT_CALL_DB_ID, AT_CALL_FLAGS, AT_CALL_HOPCOUNT, AT_CALL_ID, AT_CALL_KEYLEN,
+    AT_DMASTER_DATALEN, AT_DMASTER_DB_ID, AT_DMASTER_OLD, AT_DMASTER_KEYLEN, AT_DMASTER_NEW, AT_DMASTER_RSN,
+    AT_GENERATION, AT_MESSAGE_DATALEN, AT_MESSAGE_SRVID, AT_OPERATION, AT_REPLY_DATALEN,
+    AT_REPLY_DMASTER_DATALEN, AT_REPLY_DMASTER_KEYLEN, AT_REPLY_STATUS, AT_REQID, AT_SRCNODE,
 )
 from ctdbpy.engine.records cimport DB_STICKY
 from ctdbpy.store.storing cimport MIGRATED_WITH_DATA, RO_FLAGS, VACUUM_MIGRATED
@@ -41,14 +43,14 @@ cdef enum:
     REQ_DMASTER_DATA = 60
     REPLY_DMASTER_DATA = 56
     # A call with this many hops will never find a dmaster: the record was lost when a link broke.
-    HOPS_LOST = 10000
+    HOPS_MAX = 10000
     OP_MESSAGE = 5
     # Length of a message with a `wire.sites.CommitNotice`, and the offset of the transaction lock's key.
     NOTICE_BYTES = 86
     NOTICE_KEY = 60
     MESSAGE_DATA = 44
     # Retry interval for a transaction lock record that waits for a commit.
-    AWAIT_US = 2000
+    COMMIT_POLL_US = 2000
 
 cdef uint64_t SRVID_COMMITTED = 0xF7D0000000000000
 
@@ -58,21 +60,21 @@ cdef class Ownership(Delegation):
 
     # -- dispatch --------------------------------------------------------------
 
-    cdef void client_packet(self, Conn *conn, char *p, size_t n) noexcept nogil:
+    cdef void handle_client_packet(self, Conn *conn, char *p, size_t n) noexcept nogil:
         if load32(p + AT_OPERATION) != OP_REQ_CALL:
-            Delegation.client_packet(self, conn, p, n)
+            Delegation.handle_client_packet(self, conn, p, n)
         elif n < CALL_DATA or load32(p + AT_CALL_KEYLEN) == 0 or load32(p + AT_CALL_KEYLEN) > n - CALL_DATA \
                 or load32(p + AT_CALL_DATALEN) > n - CALL_DATA - load32(p + AT_CALL_KEYLEN):
-            self.end(conn, b"call shorter than its fields")
-        elif self.may_wait(conn, n):
+            self.close_conn(conn, b"call shorter than its fields")
+        elif self.check_queue_limits(conn, n):
             self.counters.total_calls += 1
             self.handle(conn.id, p, n, False)
 
-    cdef void node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
+    cdef void handle_node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
         if load32(p + AT_OPERATION) > OP_REPLY_ERROR:
-            if not self.far.empty():
+            if not self.remote.empty():
                 self.note_commit(p, n)
-            Delegation.node_packet(self, pnn, p, n)
+            Delegation.handle_node_packet(self, pnn, p, n)
         elif self.inactive:
             self.counters.dropped += 1
         else:
@@ -86,33 +88,34 @@ cdef class Ownership(Delegation):
         if n >= NOTICE_BYTES and load32(p + AT_OPERATION) == OP_MESSAGE \
                 and load64(p + AT_MESSAGE_SRVID) == SRVID_COMMITTED \
                 and load32(p + AT_MESSAGE_DATALEN) == NOTICE_BYTES - MESSAGE_DATA:
-            self.awaited[string(p + NOTICE_KEY, <size_t>(NOTICE_BYTES - NOTICE_KEY))] += 1
+            self.awaited_commits[string(p + NOTICE_KEY, <size_t>(NOTICE_BYTES - NOTICE_KEY))] += 1
 
     cdef int handle(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
         cdef uint32_t operation = load32(p + AT_OPERATION)
         if client_id != 0:
-            return self.client_call(client_id, p, n, queued)
+            return self.handle_client_call(client_id, p, n, queued)
         if load32(p + AT_GENERATION) != self.generation:
             self.counters.dropped += 1
             return DONE
-        if not self.shut.empty() and operation != OP_INTERNAL and self.shut.count(load32(p + AT_SRCNODE)):
+        if not self.excluded.empty() and operation != OP_INTERNAL \
+                and self.excluded.count(load32(p + AT_SRCNODE)):
             self.counters.dropped += 1
             return DONE
         if operation == OP_REQ_CALL:
-            return self.node_call(p, n, queued)
+            return self.handle_node_call(p, n, queued)
         if operation == OP_REQ_DMASTER or operation == OP_REPLY_DMASTER:
-            return self.dmaster_packet(p, n, queued)
+            return self.handle_dmaster_packet(p, n, queued)
         if operation == OP_REPLY_CALL:
-            return self.reply_call(p, n)
+            return self.handle_reply_call(p, n)
         if operation == OP_REPLY_ERROR:
-            self.reply_error(p, n)
+            self.handle_reply_error(p, n)
         elif operation == OP_INTERNAL:
-            return self.revoked_packet(p, n, queued)
+            return self.handle_revoked(p, n, queued)
         return DONE
 
     # -- calls ---------------------------------------------------------------------
 
-    cdef int client_call(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
+    cdef int handle_client_call(self, uint32_t client_id, char *p, size_t n, cbool queued) noexcept nogil:
         """Handle a client's call: NULL brings the record to this node, FETCH returns its data."""
         cdef uint32_t keylen = load32(p + AT_CALL_KEYLEN)
         cdef const char *key = p + CALL_DATA
@@ -120,17 +123,17 @@ cdef class Ownership(Delegation):
         cdef int verdict = LOCKED
         if db == NULL:
             return DONE
-        if self.inactive or self.not_serving(db):
+        if self.inactive or self.is_blocked(db):
             self.enqueue(&db.parked, client_id, p, n)
             return DONE
         if self.collapse(db, key, keylen, client_id, p, n):
             return DONE
-        if not queued and self.must_wait(db, key, keylen, client_id, p, n):
+        if not queued and self.queue_behind_others(db, key, keylen, client_id, p, n):
             return DONE
         if self.lock(db, key, keylen):
             verdict = self.serve_client(db, key, keylen, client_id, p, n)
             self.unlock(db, key, keylen)
-        return self.waits(db, key, keylen, verdict, client_id, p, n, queued)
+        return self.queue_unless_done(db, key, keylen, verdict, client_id, p, n, queued)
 
     cdef int serve_client(self, Db *db, const char *key, uint32_t keylen, uint32_t client_id, char *p,
                           size_t n) noexcept nogil:
@@ -140,24 +143,24 @@ cdef class Ownership(Delegation):
         if not self.read_or_create(db, key, keylen, &header):
             return FAILED
         if header.flags & RO_FLAGS:
-            verdict = self.client_readonly(db, key, keylen, &header,
-                                           load32(p + AT_CALL_FLAGS) & CALL_WANT_READONLY and db.tracking != NULL,
-                                           client_id, p, n)
-            if verdict != GO_ON:
+            verdict = self.handle_client_readonly(db, key, keylen, &header,
+                                                  load32(p + AT_CALL_FLAGS) & CALL_WANT_READONLY
+                                                  and db.tracking != NULL, client_id, p, n)
+            if verdict != NOT_HANDLED:
                 return verdict
         if header.dmaster == self.pnn:
             # Executing a call increases the rsn, as in upstream's daemon.
             if not self.store(db, key, keylen, &header, self.data(), self.datalen()):
                 return FAILED
-            self.answer(client_id, load32(p + AT_REQID), load32(p + AT_CALL_ID), 0, &header, self.data(),
-                        self.datalen())
+            self.answer_call(client_id, load32(p + AT_REQID), load32(p + AT_CALL_ID), 0, &header, self.data(),
+                             self.datalen())
             return DONE
         if header.dmaster >= self.node_flags.size():
-            self.complain(b"dmaster", db, header.dmaster)
+            self.report_fault(b"dmaster", db, header.dmaster)
         self.send_call(db, header.dmaster, client_id, p, n, key, keylen)
         return DONE
 
-    cdef int node_call(self, char *p, size_t n, cbool queued) noexcept nogil:
+    cdef int handle_node_call(self, char *p, size_t n, cbool queued) noexcept nogil:
         """Handle a node's call: migrate the record to it, send a read-only copy, or forward the call."""
         cdef uint32_t keylen, requester = load32(p + AT_SRCNODE), reqid = load32(p + AT_REQID)
         cdef const char *key = p + CALL_DATA
@@ -172,26 +175,26 @@ cdef class Ownership(Delegation):
         if db == NULL:
             self.refuse(requester, OP_REPLY_ERROR, reqid)
             return DONE
-        if self.not_serving(db):
+        if self.is_blocked(db):
             self.enqueue(&db.parked, 0, p, n)
             return DONE
-        if not queued and self.must_wait(db, key, keylen, 0, p, n):
+        if not queued and self.queue_behind_others(db, key, keylen, 0, p, n):
             return DONE
-        self.answered = False
+        self.call_answered = False
         if self.lock(db, key, keylen):
             verdict = self.serve_node(db, key, keylen, p, n)
             self.unlock(db, key, keylen)
-        if self.answered:
+        if self.call_answered:
             self.finish_pending(reqid)
-        return self.waits(db, key, keylen, verdict, 0, p, n, queued)
+        return self.queue_unless_done(db, key, keylen, verdict, 0, p, n, queued)
 
     cdef int serve_node(self, Db *db, const char *key, uint32_t keylen, char *p, size_t n) noexcept nogil:
-        """Do the work of `node_call` while the chain is locked."""
+        """Do the work of `handle_node_call` while the chain is locked."""
         cdef uint32_t hopcount = load32(p + AT_CALL_HOPCOUNT), requester = load32(p + AT_SRCNODE)
         cdef uint32_t reqid = load32(p + AT_REQID)
         cdef cbool wants_readonly
         cdef Header header
-        cdef Pending *pending
+        cdef PendingCall *pending
         cdef int verdict
         if not self.read_or_create(db, key, keylen, &header):
             return FAILED
@@ -200,10 +203,10 @@ cdef class Ownership(Delegation):
             return DONE
         if requester == self.pnn:
             # This node's own call has come back to it, and it owns the record by now.
-            pending = self.pending_for(reqid, db, key, keylen)
+            pending = self.find_pending_for_key(reqid, db, key, keylen)
             if pending != NULL:
                 self.answer_pending(pending, 0, &header, self.data(), self.datalen())
-                self.answered = True
+                self.call_answered = True
             return DONE
         if load32(p + AT_CALL_FLAGS) & CALL_VACUUM and self.datalen() > 0:
             # The record is in use again. If it moved now, a traverse could miss it on both nodes.
@@ -216,8 +219,8 @@ cdef class Ownership(Delegation):
         wants_readonly = load32(p + AT_CALL_FLAGS) & CALL_WANT_READONLY and db.tracking != NULL \
             and load32(p + AT_CALL_ID) == CALL_FETCH_WITH_HEADER
         if wants_readonly or header.flags & RO_FLAGS:
-            verdict = self.node_readonly(db, key, keylen, &header, wants_readonly, p, n)
-            if verdict != GO_ON:
+            verdict = self.handle_node_readonly(db, key, keylen, &header, wants_readonly, p, n)
+            if verdict != NOT_HANDLED:
                 return verdict
         if hopcount > self.counters.max_hop_count:
             self.counters.max_hop_count = hopcount
@@ -225,11 +228,11 @@ cdef class Ownership(Delegation):
         db.stats.hop_buckets[hop_bucket(hopcount)] += 1
         if db.flags & DB_STICKY and hopcount >= self.hopcount_make_sticky:
             self.make_sticky(db, key, keylen, self.sticky_us)
-        return self.give_away(db, key, keylen, &header, requester, reqid)
+        return self.migrate_to(db, key, keylen, &header, requester, reqid)
 
     cdef void refuse(self, uint32_t requester, uint32_t operation, uint32_t reqid) noexcept nogil:
         """Answer a node's call with status -1. The node retries after REPLY_ERROR, not after REPLY_CALL."""
-        cdef char *q = self.packet_to_node(requester, operation, REPLY_CALL_DATA, reqid, self.pnn)
+        cdef char *q = self.begin_node_packet(requester, operation, REPLY_CALL_DATA, reqid, self.pnn)
         if q != NULL:
             store32(q + AT_REPLY_STATUS, <uint32_t>-1)
             store32(q + AT_REPLY_DATALEN, 0)
@@ -239,21 +242,21 @@ cdef class Ownership(Delegation):
         """Forward a call to the lmaster; if this node is the lmaster, to the dmaster."""
         cdef uint32_t lmaster = self.lmaster(key, keylen), hopcount = load32(p + AT_CALL_HOPCOUNT) + 1
         cdef uint32_t target = dmaster if lmaster == self.pnn else lmaster
-        if target >= self.node_flags.size() or hopcount % HOPS_LOST == 0:
-            self.complain(b"dmaster", db, target)
+        if target >= self.node_flags.size() or hopcount % HOPS_MAX == 0:
+            self.report_fault(b"dmaster", db, target)
         store32(p + AT_CALL_HOPCOUNT, hopcount)
         self.forward(target, p, n)
 
     # -- migration -------------------------------------------------------------------
 
-    cdef int give_away(self, Db *db, const char *key, uint32_t keylen, Header *header, uint32_t requester,
-                       uint32_t reqid) noexcept nogil:
+    cdef int migrate_to(self, Db *db, const char *key, uint32_t keylen, Header *header, uint32_t requester,
+                        uint32_t reqid) noexcept nogil:
         """Make another node dmaster: store the new header, then send the record via the lmaster."""
         cdef uint32_t lmaster = self.lmaster(key, keylen), datalen = self.datalen()
         cdef const char *data = self.data()
         if requester >= self.node_flags.size():
             return DONE
-        if not self.reachable(requester if lmaster == self.pnn else lmaster):
+        if not self.is_reachable(requester if lmaster == self.pnn else lmaster):
             # Without a link the record would be lost. It stays usable here until the
             # recovery that must follow.
             self.counters.dropped += 1
@@ -264,27 +267,27 @@ cdef class Ownership(Delegation):
         if not self.store(db, key, keylen, header, data, datalen):
             return FAILED
         if lmaster == self.pnn:
-            self.send_dmaster(OP_REPLY_DMASTER, requester, reqid, db, header, requester, self.pnn, key, keylen, data,
-                              datalen)
+            self.send_dmaster(OP_REPLY_DMASTER, requester, reqid, db, header, requester, self.pnn, key,
+                              keylen, data, datalen)
         else:
-            self.send_dmaster(OP_REQ_DMASTER, lmaster, reqid, db, header, requester, self.pnn, key, keylen, data,
-                              datalen)
+            self.send_dmaster(OP_REQ_DMASTER, lmaster, reqid, db, header, requester, self.pnn, key, keylen,
+                              data, datalen)
         return DONE
 
-    cdef cbool send_dmaster(self, uint32_t operation, uint32_t destnode, uint32_t reqid, Db *db, Header *header,
-                            uint32_t dmaster, uint32_t former, const char *key, uint32_t keylen, const char *data,
-                            uint32_t datalen) noexcept nogil:
+    cdef cbool send_dmaster(self, uint32_t operation, uint32_t destnode, uint32_t reqid, Db *db,
+                            Header *header, uint32_t dmaster, uint32_t old_dmaster, const char *key,
+                            uint32_t keylen, const char *data, uint32_t datalen) noexcept nogil:
         """Send a record. Its flags follow the data and are not counted in the data's length.
 
         A REPLY_DMASTER also names the node that had the record before, as pnn + 1. The field is padding for
         upstream, which leaves it 0.
         """
         cdef size_t at = REQ_DMASTER_DATA if operation == OP_REQ_DMASTER else REPLY_DMASTER_DATA
-        cdef char *q = self.packet_to_node(destnode, operation, at + keylen + datalen + 4, reqid, self.pnn)
+        cdef char *q = self.begin_node_packet(destnode, operation, at + keylen + datalen + 4, reqid, self.pnn)
         if q == NULL:
             return False
         store32(q + AT_DMASTER_DB_ID, db.db_id)
-        store32(q + AT_DMASTER_FORMER, former + 1 if operation == OP_REPLY_DMASTER else 0)
+        store32(q + AT_DMASTER_OLD, old_dmaster + 1 if operation == OP_REPLY_DMASTER else 0)
         store64(q + AT_DMASTER_RSN, header.rsn)
         if operation == OP_REQ_DMASTER:
             store32(q + AT_DMASTER_NEW, dmaster)
@@ -299,7 +302,7 @@ cdef class Ownership(Delegation):
         store32(q + at + keylen + datalen, header.flags)
         return True
 
-    cdef int dmaster_packet(self, char *p, size_t n, cbool queued) noexcept nogil:
+    cdef int handle_dmaster_packet(self, char *p, size_t n, cbool queued) noexcept nogil:
         """Receive a migrating record: as its lmaster (REQ_DMASTER), or as its new dmaster (REPLY_DMASTER)."""
         cdef uint32_t operation = load32(p + AT_OPERATION), reqid = load32(p + AT_REQID)
         cdef size_t at = REQ_DMASTER_DATA if operation == OP_REQ_DMASTER else REPLY_DMASTER_DATA
@@ -321,22 +324,23 @@ cdef class Ownership(Delegation):
         db = self.db(load32(p + AT_DMASTER_DB_ID))
         if db == NULL:
             return DONE
-        if self.not_serving(db):
+        if self.is_blocked(db):
             self.enqueue(&db.parked, 0, p, n)
             return DONE
-        if not queued and self.must_wait(db, key, keylen, 0, p, n):
+        if not queued and self.queue_behind_others(db, key, keylen, 0, p, n):
             return DONE
-        self.answered = False
+        self.call_answered = False
         if self.lock(db, key, keylen):
             if operation == OP_REQ_DMASTER:
-                verdict = self.serve_lmaster(db, key, keylen, data, datalen, load64(p + AT_DMASTER_RSN), flags, p)
+                verdict = self.serve_lmaster(db, key, keylen, data, datalen, load64(p + AT_DMASTER_RSN),
+                                             flags, p)
             else:
-                verdict = self.become_dmaster(db, key, keylen, data, datalen, load64(p + AT_DMASTER_RSN), flags, reqid,
-                                              load32(p + AT_DMASTER_FORMER) - 1)
+                verdict = self.become_dmaster(db, key, keylen, data, datalen, load64(p + AT_DMASTER_RSN),
+                                              flags, reqid, load32(p + AT_DMASTER_OLD) - 1)
             self.unlock(db, key, keylen)
-        if self.answered:
+        if self.call_answered:
             self.finish_pending(reqid)
-        return self.waits(db, key, keylen, verdict, 0, p, n, queued)
+        return self.queue_unless_done(db, key, keylen, verdict, 0, p, n, queued)
 
     cdef int serve_lmaster(self, Db *db, const char *key, uint32_t keylen, const char *data, uint32_t datalen,
                            uint64_t rsn, uint32_t flags, char *p) noexcept nogil:
@@ -345,35 +349,37 @@ cdef class Ownership(Delegation):
         cdef uint32_t dmaster = load32(p + AT_DMASTER_NEW)
         cdef Header header
         if self.lmaster(key, keylen) != self.pnn or dmaster >= self.node_flags.size():
-            self.complain(b"dmaster", db, sender)
+            self.report_fault(b"dmaster", db, sender)
             return DONE
         if not self.read_or_create(db, key, keylen, &header):
             return FAILED
         if header.dmaster != sender and not (header.rsn <= 1 and header.dmaster == self.pnn
                                              and self.datalen() == 0):
             # The sender migrated a record that it did not own, so there may be two dmasters.
-            self.complain(b"dmaster", db, sender)
+            self.report_fault(b"dmaster", db, sender)
             return DONE
-        if dmaster == self.pnn or (not self.shut.empty() and self.shut.count(dmaster)):
+        if dmaster == self.pnn or (not self.excluded.empty() and self.excluded.count(dmaster)):
             return self.become_dmaster(db, key, keylen, data, datalen, rsn, flags, reqid, sender)
         header.rsn = rsn
         header.flags = flags
         header.dmaster = dmaster
         if not self.store(db, key, keylen, &header, data, datalen):
             return FAILED
-        self.send_dmaster(OP_REPLY_DMASTER, dmaster, reqid, db, &header, dmaster, sender, key, keylen, data, datalen)
+        self.send_dmaster(OP_REPLY_DMASTER, dmaster, reqid, db, &header, dmaster, sender, key, keylen, data,
+                          datalen)
         return DONE
 
-    cdef int become_dmaster(self, Db *db, const char *key, uint32_t keylen, const char *data, uint32_t datalen,
-                            uint64_t rsn, uint32_t flags, uint32_t reqid, uint32_t former) noexcept nogil:
+    cdef int become_dmaster(self, Db *db, const char *key, uint32_t keylen, const char *data,
+                            uint32_t datalen, uint64_t rsn, uint32_t flags, uint32_t reqid,
+                            uint32_t old_dmaster) noexcept nogil:
         """Become the dmaster of a record: store it, then answer the call that asked for it.
 
         The chain is locked. That call may have ended meanwhile.
         """
-        cdef Pending *pending = self.pending_for(reqid, db, key, keylen)
+        cdef PendingCall *pending = self.find_pending_for_key(reqid, db, key, keylen)
         cdef Header header
-        if not self.awaited.empty() and self.awaited.count(string(key, <size_t>keylen)):
-            self.hold_until_us = self.now_us + AWAIT_US
+        if not self.awaited_commits.empty() and self.awaited_commits.count(string(key, <size_t>keylen)):
+            self.hold_until_us = self.now_us + COMMIT_POLL_US
             return HOLD
         header.rsn = rsn
         header.dmaster = self.pnn
@@ -383,12 +389,12 @@ cdef class Ownership(Delegation):
             header.flags |= VACUUM_MIGRATED
         if not self.store(db, key, keylen, &header, data, datalen):
             return FAILED
-        self.settle(db, key, keylen, self.waiters(db, key, keylen))
+        self.pin_if_hot(db, key, keylen, self.waiters(db, key, keylen))
         if pending == NULL:
             return DONE
         if pending.client_id != 0:
             self.note_arrival(db, key, keylen, data, datalen)
-        self.learn(pending, former)
+        self.update_misses(pending, old_dmaster)
         self.answer_pending(pending, 0, &header, data, datalen)
-        self.answered = True
+        self.call_answered = True
         return DONE

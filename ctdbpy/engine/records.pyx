@@ -20,33 +20,33 @@ from ctdbpy.store.libtdb cimport (
     TDB_DATA, TDB_ERR_NOEXIST, tdb_chainlock_nonblock, tdb_chainunlock, tdb_delete, tdb_error,
     tdb_jenkins_hash, tdb_lock_nonblock, tdb_parse_record, tdb_storev, tdb_unlock,
 )
-from ctdbpy.engine.routing cimport Routing
-from ctdbpy.store.storing cimport AUTOMATIC, RO_FLAGS, VACUUM_MIGRATED, Storing, storing
+from ctdbpy.engine.routing cimport PacketRouter
+from ctdbpy.store.storing cimport AUTOMATIC, RO_FLAGS, VACUUM_MIGRATED, StoreDecision, decide_store
 
 cdef enum:
     HEADER_BYTES = 24
     # The chain number by which libtdb locks its free list.
-    FREE_AREAS = -1
+    FREELIST = -1
 
 
 cdef int copy_record(TDB_DATA key, TDB_DATA data, void *target) noexcept nogil:
     return 0 if (<Buffer *>target).assign(data.dptr, data.dsize) else -1
 
 
-cdef struct Reading:
+cdef struct ReadContext:
     Buffer *record
     uint32_t pnn
 
 
 cdef int copy_if_dmaster(TDB_DATA key, TDB_DATA data, void *target) noexcept nogil:
-    cdef Reading *reading = <Reading *>target
+    cdef ReadContext *context = <ReadContext *>target
     cdef Header header
     cdef size_t n = data.dsize
     if n > HEADER_BYTES:
         header.load(data.dptr)
-        if header.dmaster != reading.pnn and not header.flags & RO_FLAGS:
+        if header.dmaster != context.pnn and not header.flags & RO_FLAGS:
             n = HEADER_BYTES
-    return 0 if reading.record.assign(data.dptr, n) else -1
+    return 0 if context.record.assign(data.dptr, n) else -1
 
 
 cdef inline TDB_DATA as_data(const char *p, size_t n) noexcept nogil:
@@ -56,7 +56,7 @@ cdef inline TDB_DATA as_data(const char *p, size_t n) noexcept nogil:
     return data
 
 
-cdef class RecordStore(Routing):
+cdef class RecordStore(PacketRouter):
     """Databases and their records, as one node stores them."""
 
     cdef Db *db(self, uint32_t db_id) noexcept nogil:
@@ -79,40 +79,42 @@ cdef class RecordStore(Routing):
         record to reuse, which takes 20 ms with 100,001 chains. Meanwhile the lock's holder may be waiting for
         this CPU.
         """
-        self.crowded = False
+        self.freelist_busy = False
         if tdb_chainlock_nonblock(db.tdb, as_data(key, keylen)) != 0:
             return False
-        if tdb_lock_nonblock(db.tdb, FREE_AREAS, F_WRLCK) == 0:
+        if tdb_lock_nonblock(db.tdb, FREELIST, F_WRLCK) == 0:
             return True
         tdb_chainunlock(db.tdb, as_data(key, keylen))
-        self.crowded = True
+        self.freelist_busy = True
         return False
 
     cdef void unlock(self, Db *db, const char *key, uint32_t keylen) noexcept nogil:
-        tdb_unlock(db.tdb, FREE_AREAS, F_WRLCK)
+        tdb_unlock(db.tdb, FREELIST, F_WRLCK)
         tdb_chainunlock(db.tdb, as_data(key, keylen))
 
     cdef int read(self, Db *db, const char *key, uint32_t keylen, Header *header) noexcept nogil:
-        """Read a record into self.record and `header`; returns a value of `Found`.
+        """Read a record into self.record and `header`; returns a value of `ReadResult`.
 
         Data shorter than a header counts as absent. An unreadable record is reported separately, so that the
         caller does not overwrite it with an empty one.
         """
         self.record.clear()
-        return self.taken(db, tdb_parse_record(db.tdb, as_data(key, keylen), copy_record, &self.record), header)
+        return self.finish_read(db, tdb_parse_record(db.tdb, as_data(key, keylen), copy_record, &self.record),
+                                header)
 
     cdef int read_as_dmaster(self, Db *db, const char *key, uint32_t keylen, Header *header) noexcept nogil:
         """Like `read`, but without the data if another node owns the record and it has no read-only flags.
 
         No caller uses the data of such a record, so it is not copied.
         """
-        cdef Reading reading
-        reading.record = &self.record
-        reading.pnn = self.pnn
+        cdef ReadContext context
+        context.record = &self.record
+        context.pnn = self.pnn
         self.record.clear()
-        return self.taken(db, tdb_parse_record(db.tdb, as_data(key, keylen), copy_if_dmaster, &reading), header)
+        return self.finish_read(db, tdb_parse_record(db.tdb, as_data(key, keylen), copy_if_dmaster, &context),
+                                header)
 
-    cdef int taken(self, Db *db, int status, Header *header) noexcept nogil:
+    cdef int finish_read(self, Db *db, int status, Header *header) noexcept nogil:
         if status != 0:
             self.record.clear()
             return RECORD_ABSENT if tdb_error(db.tdb) == TDB_ERR_NOEXIST else RECORD_UNREADABLE
@@ -155,22 +157,22 @@ cdef class RecordStore(Routing):
     cdef cbool store(self, Db *db, const char *key, uint32_t keylen, Header *header, const char *data,
                      uint32_t datalen) noexcept nogil:
         """Store a record, or delete it if it is empty and not needed here. Updates `header` in place."""
-        cdef Storing how
+        cdef StoreDecision decision
         cdef uint32_t lmaster
         cdef char head[24]
         cdef string saved
-        how.is_kept, how.is_new, how.is_for_vacuum = True, False, False
-        if not db.flags & DB_EVERYWHERE:
+        decision.is_kept, decision.increments_rsn, decision.needs_vacuum = True, False, False
+        if not db.flags & DB_NON_VOLATILE:
             lmaster = self.lmaster(key, keylen) if datalen == 0 else self.pnn
-            how = storing(header.flags, header.dmaster, lmaster, self.pnn, datalen == 0)
-        if how.is_new:
+            decision = decide_store(header.flags, header.dmaster, lmaster, self.pnn, datalen == 0)
+        if decision.increments_rsn:
             header.rsn += 1
         header.flags &= ~<uint32_t>(VACUUM_MIGRATED | AUTOMATIC)
-        if not how.is_kept:
+        if not decision.is_kept:
             return self.erase(db, key, keylen)
         if not self.store_raw(db, key, keylen, header, data, datalen):
             return False
-        if how.is_for_vacuum:
+        if decision.needs_vacuum:
             if db.deletions.size() < DELETIONS_MAX:
                 header.save(head)
                 saved.assign(<const char *>head, <size_t>HEADER_BYTES)
@@ -194,6 +196,6 @@ cdef class RecordStore(Routing):
         header.dmaster = self.lmaster(key, keylen)
         header.reserved = 0
         header.flags = AUTOMATIC
-        if db.flags & DB_EVERYWHERE or header.dmaster == self.pnn:
+        if db.flags & DB_NON_VOLATILE or header.dmaster == self.pnn:
             return self.store(db, key, keylen, header, NULL, 0)
         return True

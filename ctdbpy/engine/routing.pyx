@@ -15,12 +15,12 @@ from libcpp.vector cimport vector
 
 from ctdbpy.engine.connections cimport (
     UPCALL_CLIENT_CONTROL, UPCALL_KEEPALIVE, UPCALL_MESSAGE, UPCALL_NODE_CONTROL, UPCALL_NODE_REPLY,
-    UPCALL_TRAVERSE_END, Connections,
+    UPCALL_TRAVERSE_END, ConnectionTable,
 )
 from ctdbpy.engine.engine_types cimport CONN_CLIENT, Conn, Traverse, load32, load64, store32, store64
 from ctdbpy.engine.fields cimport (
-    AT_BODY, AT_CONTROL_DATALEN, AT_CONTROL_OPCODE, AT_DESTNODE, AT_MESSAGE_DATALEN, AT_MESSAGE_SRVID, AT_OPERATION,
-    AT_REQID, AT_SRCNODE, AT_TUNNEL_DATALEN, AT_TUNNEL_ID,
+    AT_BODY, AT_CONTROL_DATALEN, AT_CONTROL_OPCODE, AT_DESTNODE, AT_MESSAGE_DATALEN, AT_MESSAGE_SRVID,
+    AT_OPERATION, AT_REQID, AT_SRCNODE, AT_TUNNEL_DATALEN, AT_TUNNEL_ID,
 )
 
 cdef enum:
@@ -48,47 +48,47 @@ cdef uint32_t BROADCAST_CONNECTED = 0xF0000004
 cdef uint64_t SRVID_ALL = 0xFFFFFFFFFFFFFFFF
 
 
-cdef class Routing(Connections):
+cdef class PacketRouter(ConnectionTable):
     """Messages, tunnels and traverse data between clients and nodes."""
 
-    cdef void client_packet(self, Conn *conn, char *p, size_t n) noexcept nogil:
+    cdef void handle_client_packet(self, Conn *conn, char *p, size_t n) noexcept nogil:
         cdef uint32_t operation = load32(p + AT_OPERATION)
         if operation == OP_MESSAGE:
-            self.client_message(conn, p, n)
+            self.handle_client_message(conn, p, n)
         elif operation == OP_REQ_CONTROL:
-            self.client_control(conn, p, n)
+            self.handle_client_control(conn, p, n)
         elif operation == OP_TUNNEL:
-            self.client_tunnel(conn, p, n)
+            self.handle_client_tunnel(conn, p, n)
         else:
-            self.end(conn, b"packet of a kind that clients do not send")
+            self.close_conn(conn, b"packet of a kind that clients do not send")
 
-    cdef void node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
+    cdef void handle_node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
         cdef uint32_t operation = load32(p + AT_OPERATION)
         if operation == OP_MESSAGE:
-            self.node_message(p, n)
+            self.handle_node_message(p, n)
         elif operation == OP_REQ_CONTROL:
-            self.node_control(pnn, p, n)
+            self.handle_node_control(pnn, p, n)
         elif operation == OP_REPLY_CONTROL:
             if n >= REPLY_CONTROL_DATA:
-                self.node_reply(pnn, p, n)
+                self.handle_node_reply(pnn, p, n)
         elif operation == OP_KEEPALIVE:
             self.counters.keepalive_packets_recv += 1
             self.upcall(UPCALL_KEEPALIVE, pnn, 0, p, n)
         elif operation == OP_TUNNEL:
-            self.node_tunnel(p, n)
+            self.handle_node_tunnel(p, n)
 
-    cdef void forget(self, Conn *conn) noexcept nogil:
+    cdef void cleanup_conn(self, Conn *conn) noexcept nogil:
         cdef size_t i
         if conn.kind != CONN_CLIENT:
             return
         while conn.srvids.size() > 0:
-            self.unlisten(conn, conn.srvids.back())
+            self.unsubscribe(conn, conn.srvids.back())
         for i in range(conn.tunnels.size()):
             self.tunnel_slots.erase(conn.tunnels[i])
 
     # -- messages ------------------------------------------------------------
 
-    cdef cbool expand(self, uint32_t destnode, vector[uint32_t] *pnns) noexcept nogil:
+    cdef cbool expand_broadcast(self, uint32_t destnode, vector[uint32_t] *pnns) noexcept nogil:
         """Add the nodes of a broadcast address, including this node. False for any other address."""
         cdef uint32_t i, mask
         if destnode == BROADCAST_ALL:
@@ -109,7 +109,7 @@ cdef class Routing(Connections):
         cdef size_t i
         cdef char *p
         for i in range(slots.size()):
-            p = self.packet_to(self.slots[slots[0][i]], OP_MESSAGE, MESSAGE_DATA + n, 0, self.pnn, srcnode)
+            p = self.begin_packet(self.slots[slots[0][i]], OP_MESSAGE, MESSAGE_DATA + n, 0, self.pnn, srcnode)
             if p == NULL:
                 continue
             store64(p + AT_MESSAGE_SRVID, srvid)
@@ -128,39 +128,40 @@ cdef class Routing(Connections):
         if self.core_srvids.count(srvid):
             self.upcall(UPCALL_MESSAGE, srcnode, srvid, data, n)
 
-    cdef void message(self, uint32_t destnode, uint64_t srvid, uint32_t srcnode, const char *data,
-                      uint32_t n) noexcept nogil:
+    cdef void route_message(self, uint32_t destnode, uint64_t srvid, uint32_t srcnode, const char *data,
+                            uint32_t n) noexcept nogil:
         """Send a message to a node or a broadcast address. This node's own clients get it at once."""
         cdef vector[uint32_t] pnns
         cdef size_t i
         cdef char *p
         if destnode == CURRENT_NODE:
             destnode = self.pnn
-        if not self.expand(destnode, &pnns):
+        if not self.expand_broadcast(destnode, &pnns):
             pnns.push_back(destnode)
         for i in range(pnns.size()):
             if pnns[i] == self.pnn:
                 self.deliver(srvid, srcnode, data, n)
                 continue
-            p = self.packet_to_node(pnns[i], OP_MESSAGE, MESSAGE_DATA + n, 0, srcnode)
+            p = self.begin_node_packet(pnns[i], OP_MESSAGE, MESSAGE_DATA + n, 0, srcnode)
             if p == NULL:
                 continue
             store64(p + AT_MESSAGE_SRVID, srvid)
             store32(p + AT_MESSAGE_DATALEN, n)
             memcpy(p + MESSAGE_DATA, data, n)
 
-    cdef void client_message(self, Conn *conn, char *p, size_t n) noexcept nogil:
+    cdef void handle_client_message(self, Conn *conn, char *p, size_t n) noexcept nogil:
         cdef uint32_t length
         if n < MESSAGE_DATA:
-            self.end(conn, b"message shorter than its fields")
+            self.close_conn(conn, b"message shorter than its fields")
             return
         length = load32(p + AT_MESSAGE_DATALEN)
         if length > n - MESSAGE_DATA:
-            self.end(conn, b"message whose data is longer than its packet")
+            self.close_conn(conn, b"message whose data is longer than its packet")
             return
-        self.message(load32(p + AT_DESTNODE), load64(p + AT_MESSAGE_SRVID), self.pnn, p + MESSAGE_DATA, length)
+        self.route_message(load32(p + AT_DESTNODE), load64(p + AT_MESSAGE_SRVID), self.pnn, p + MESSAGE_DATA,
+                           length)
 
-    cdef void node_message(self, char *p, size_t n) noexcept nogil:
+    cdef void handle_node_message(self, char *p, size_t n) noexcept nogil:
         cdef uint32_t length
         if n < MESSAGE_DATA:
             return
@@ -168,19 +169,19 @@ cdef class Routing(Connections):
         if length <= n - MESSAGE_DATA:
             self.deliver(load64(p + AT_MESSAGE_SRVID), load32(p + AT_SRCNODE), p + MESSAGE_DATA, length)
 
-    cdef cbool listen(self, Conn *conn, uint64_t srvid) noexcept nogil:
+    cdef cbool subscribe(self, Conn *conn, uint64_t srvid) noexcept nogil:
         """Register a client for srvid; repeated registrations count.
 
         Returns False, and closes the connection, if the client has too many registrations.
         """
         if conn.srvids.size() >= SRVIDS_PER_CLIENT:
-            self.end(conn, b"it registered more than 65536 srvids")
+            self.close_conn(conn, b"it registered more than 65536 srvids")
             return False
         conn.srvids.push_back(srvid)
         self.srvids[srvid].push_back(conn.slot)
         return True
 
-    cdef cbool unlisten(self, Conn *conn, uint64_t srvid) noexcept nogil:
+    cdef cbool unsubscribe(self, Conn *conn, uint64_t srvid) noexcept nogil:
         """Remove one registration of a client; False if there is none."""
         cdef size_t i = conn.srvids.size()
         cdef vector[int] *slots
@@ -204,13 +205,13 @@ cdef class Routing(Connections):
 
     # -- tunnels -----------------------------------------------------------------
 
-    cdef void client_tunnel(self, Conn *conn, char *p, size_t n) noexcept nogil:
+    cdef void handle_client_tunnel(self, Conn *conn, char *p, size_t n) noexcept nogil:
         cdef uint32_t destnode
         cdef uint64_t tunnel_id
         cdef vector[uint32_t] pnns
         cdef size_t i
         if n < TUNNEL_DATA or load32(p + AT_TUNNEL_DATALEN) > n - TUNNEL_DATA:
-            self.end(conn, b"tunnel packet shorter than its fields")
+            self.close_conn(conn, b"tunnel packet shorter than its fields")
             return
         tunnel_id = load64(p + AT_TUNNEL_ID)
         it = self.tunnel_slots.find(tunnel_id)
@@ -220,12 +221,12 @@ cdef class Routing(Connections):
         if destnode == CURRENT_NODE:
             destnode = self.pnn
         store32(p + AT_SRCNODE, self.pnn)
-        if not self.expand(destnode, &pnns):
+        if not self.expand_broadcast(destnode, &pnns):
             pnns.push_back(destnode)
         for i in range(pnns.size()):
             self.forward(pnns[i], p, n)
 
-    cdef void node_tunnel(self, char *p, size_t n) noexcept nogil:
+    cdef void handle_node_tunnel(self, char *p, size_t n) noexcept nogil:
         cdef uint64_t tunnel_id
         cdef char *q
         if n < TUNNEL_DATA or load32(p + AT_TUNNEL_DATALEN) > n - TUNNEL_DATA:
@@ -234,20 +235,20 @@ cdef class Routing(Connections):
         it = self.tunnel_slots.find(tunnel_id)
         if it == self.tunnel_slots.end():
             return
-        q = self.packet_to(self.slots[self.tunnel_slots[tunnel_id]], OP_TUNNEL, n, load32(p + AT_REQID), self.pnn,
-                           load32(p + AT_SRCNODE))
+        q = self.begin_packet(self.slots[self.tunnel_slots[tunnel_id]], OP_TUNNEL, n, load32(p + AT_REQID),
+                              self.pnn, load32(p + AT_SRCNODE))
         if q != NULL:
             memcpy(q + AT_BODY, p + AT_BODY, n - AT_BODY)
 
     # -- controls and traverses -----------------------------------------------------
 
-    cdef void client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
+    cdef void handle_client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
         if n < CONTROL_DATA or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA:
-            self.end(conn, b"control shorter than its fields")
+            self.close_conn(conn, b"control shorter than its fields")
             return
         self.upcall(UPCALL_CLIENT_CONTROL, conn.id, 0, p, n)
 
-    cdef void node_control(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
+    cdef void handle_node_control(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
         cdef uint32_t length, traverse_id
         if n < CONTROL_DATA or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA:
             return
@@ -264,13 +265,14 @@ cdef class Routing(Connections):
         if load32(p + CONTROL_DATA + 8) == 0 and load32(p + CONTROL_DATA + 12) == 0:
             self.upcall(UPCALL_TRAVERSE_END, traverse_id, pnn, NULL, 0)
             return
-        self.traverse_record(&self.traverses[traverse_id], p + CONTROL_DATA, length)
+        self.deliver_traverse_record(&self.traverses[traverse_id], p + CONTROL_DATA, length)
 
-    cdef void node_reply(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
+    cdef void handle_node_reply(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
         """Handle a node's answer to a control."""
         self.upcall(UPCALL_NODE_REPLY, pnn, 0, p, n)
 
-    cdef cbool traverse_record(self, Traverse *traverse, const char *record, uint32_t n) noexcept nogil:
+    cdef cbool deliver_traverse_record(self, Traverse *traverse, const char *record,
+                                       uint32_t n) noexcept nogil:
         """Deliver one rec_data of n bytes to the client of a traverse; False if it is malformed."""
         cdef uint32_t length
         cdef Conn *conn
@@ -285,7 +287,7 @@ cdef class Routing(Connections):
         conn = self.client(traverse.client_id)
         if conn == NULL:
             return True
-        p = self.packet_to(conn, OP_MESSAGE, MESSAGE_DATA + length, 0, self.pnn, self.pnn)
+        p = self.begin_packet(conn, OP_MESSAGE, MESSAGE_DATA + length, 0, self.pnn, self.pnn)
         if p == NULL:
             return True
         store64(p + AT_MESSAGE_SRVID, traverse.srvid)

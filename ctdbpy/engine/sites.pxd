@@ -8,8 +8,8 @@ from libcpp.unordered_set cimport unordered_set
 
 from ctdbpy.engine.file_locks cimport FileLocks
 
-cdef class Sites(FileLocks):
+cdef class RemoteRecords(FileLocks):
     # By db_id: keys of this lmaster's records whose dmaster is a remote node.
-    cdef unordered_map[uint32_t, unordered_set[string]] lent
+    cdef unordered_map[uint32_t, unordered_set[string]] remote_keys
     # Databases for which `remote_keys` may be incomplete.
-    cdef unordered_set[uint32_t] unlisted
+    cdef unordered_set[uint32_t] incomplete_dbs

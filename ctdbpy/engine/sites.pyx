@@ -13,7 +13,7 @@ from libcpp.deque cimport deque
 from libcpp.string cimport string
 
 from ctdbpy.engine.calls cimport OP_REPLY_DMASTER
-from ctdbpy.engine.engine_types cimport Db, Header, Pending, Queued, store32
+from ctdbpy.engine.engine_types cimport Db, Header, PendingCall, QueuedPacket, store32
 from ctdbpy.engine.file_locks cimport FileLocks
 from ctdbpy.engine.records cimport RECORD_FOUND, RECORD_UNREADABLE
 from ctdbpy.store.storing cimport MIGRATED_WITH_DATA, RO_FLAGS
@@ -22,14 +22,14 @@ from ctdbpy.engine.queues cimport DONE
 cdef enum:
     INVALID_GENERATION = 1
     # Limits of `remote_keys` per database. Beyond them, reclaiming has to scan the file.
-    LENT_MAX = 30000
-    LENT_KEY_BYTES_MAX = 256
+    REMOTE_KEYS_MAX = 30000
+    REMOTE_KEY_BYTES_MAX = 256
 
 # Added to the rsn of a reclaimed record, to make it newer than any copy that the lost dmaster sent out.
-cdef uint64_t RSN_LEAP = 0x100000000
+cdef uint64_t RECLAIM_RSN_STEP = 0x100000000
 
 
-cdef void outdate(deque[Queued] *queue) noexcept nogil:
+cdef void invalidate_packets(deque[QueuedPacket] *queue) noexcept nogil:
     """Give the queued packets of other nodes an invalid generation, so that the engine drops them."""
     cdef size_t i
     for i in range(queue.size()):
@@ -37,31 +37,31 @@ cdef void outdate(deque[Queued] *queue) noexcept nogil:
             store32(<char *>queue[0][i].bytes.data() + 12, INVALID_GENERATION)
 
 
-cdef class Sites(FileLocks):
+cdef class RemoteRecords(FileLocks):
     """Lets remote nodes leave and join a generation without a recovery."""
 
     def set_far(self, tuple pnns):
-        self.far.assign(<size_t>(max(pnns, default=-1) + 1), 0)
+        self.remote.assign(<size_t>(max(pnns, default=-1) + 1), 0)
         for pnn in pnns:
-            self.far[pnn] = True
+            self.remote[pnn] = True
 
     def commit_arrived(self, bytes key not None):
         self.keybuf = key
-        if self.awaited[self.keybuf] > 1:
-            self.awaited[self.keybuf] -= 1
+        if self.awaited_commits[self.keybuf] > 1:
+            self.awaited_commits[self.keybuf] -= 1
         else:
-            self.awaited.erase(self.keybuf)
+            self.awaited_commits.erase(self.keybuf)
 
     def shut_out(self, tuple pnns):
-        self.shut.clear()
+        self.excluded.clear()
         for pnn in pnns:
-            self.shut.insert(pnn)
+            self.excluded.insert(pnn)
 
     def take_lent(self, uint32_t db_id):
         cdef Db *db = self.db(db_id)
-        keys = [key for key in self.lent[db_id]]
-        self.lent.erase(db_id)
-        if self.unlisted.erase(db_id) or (db != NULL and db.tracking != NULL):
+        keys = [key for key in self.remote_keys[db_id]]
+        self.remote_keys.erase(db_id)
+        if self.incomplete_dbs.erase(db_id) or (db != NULL and db.tracking != NULL):
             return None
         return keys
 
@@ -74,21 +74,21 @@ cdef class Sites(FileLocks):
         cdef int found
         if db == NULL or self.lmaster(p, keylen) != self.pnn:
             return True
-        if self.not_serving(db) or not self.lock(db, p, keylen):
+        if self.is_blocked(db) or not self.lock(db, p, keylen):
             return False
         found = self.read(db, p, keylen, &header)
         is_done = found != RECORD_UNREADABLE
-        if found == RECORD_FOUND and self.shut.count(header.dmaster):
+        if found == RECORD_FOUND and self.excluded.count(header.dmaster):
             header.dmaster = self.pnn
-            header.rsn += RSN_LEAP
+            header.rsn += RECLAIM_RSN_STEP
             header.flags = (header.flags & ~<uint32_t>RO_FLAGS) | MIGRATED_WITH_DATA
             is_done = self.store(db, p, keylen, &header, self.data(), self.datalen())
         self.unlock(db, p, keylen)
         return is_done
 
     def repeat_calls(self):
-        cdef deque[Queued] calls
-        cdef Pending *pending
+        cdef deque[QueuedPacket] calls
+        cdef PendingCall *pending
         cdef Db *db
         cdef size_t i
         for i in range(self.pending.size()):
@@ -111,38 +111,40 @@ cdef class Sites(FileLocks):
     def begin_anew(self):
         cdef Db *db
         self.restart_calls()
-        outdate(&self.late)
+        invalidate_packets(&self.retry_queue)
         it = self.dbs.begin()
         while it != self.dbs.end():
             db = dereference(it).second
             self.forget_copies(db)
-            outdate(&db.parked)
+            invalidate_packets(&db.parked)
             wait = db.waits.begin()
             while wait != db.waits.end():
-                outdate(&dereference(wait).second.packets)
+                invalidate_packets(&dereference(wait).second.packets)
                 preincrement(wait)
             preincrement(it)
 
     # -- which records are at remote nodes ---------------------------------------------
 
-    cdef cbool send_dmaster(self, uint32_t operation, uint32_t destnode, uint32_t reqid, Db *db, Header *header,
-                            uint32_t dmaster, uint32_t former, const char *key, uint32_t keylen, const char *data,
-                            uint32_t datalen) noexcept nogil:
+    cdef cbool send_dmaster(self, uint32_t operation, uint32_t destnode, uint32_t reqid, Db *db,
+                            Header *header, uint32_t dmaster, uint32_t old_dmaster, const char *key,
+                            uint32_t keylen, const char *data, uint32_t datalen) noexcept nogil:
         # Only the lmaster sends REPLY_DMASTER, after it has stored the new dmaster.
-        if not self.far.empty() and operation == OP_REPLY_DMASTER:
-            if self.is_far(dmaster):
-                if keylen <= LENT_KEY_BYTES_MAX and self.lent[db.db_id].size() < LENT_MAX:
-                    self.lent[db.db_id].insert(string(key, <size_t>keylen))
+        if not self.remote.empty() and operation == OP_REPLY_DMASTER:
+            if self.is_remote(dmaster):
+                if keylen <= REMOTE_KEY_BYTES_MAX and self.remote_keys[db.db_id].size() < REMOTE_KEYS_MAX:
+                    self.remote_keys[db.db_id].insert(string(key, <size_t>keylen))
                 else:
-                    self.unlisted.insert(db.db_id)
-            elif self.is_far(former):
-                self.lent[db.db_id].erase(string(key, <size_t>keylen))
-        return FileLocks.send_dmaster(self, operation, destnode, reqid, db, header, dmaster, former, key, keylen, data,
-                                      datalen)
+                    self.incomplete_dbs.insert(db.db_id)
+            elif self.is_remote(old_dmaster):
+                self.remote_keys[db.db_id].erase(string(key, <size_t>keylen))
+        return FileLocks.send_dmaster(self, operation, destnode, reqid, db, header, dmaster, old_dmaster, key,
+                                      keylen, data, datalen)
 
-    cdef int become_dmaster(self, Db *db, const char *key, uint32_t keylen, const char *data, uint32_t datalen,
-                            uint64_t rsn, uint32_t flags, uint32_t reqid, uint32_t former) noexcept nogil:
-        cdef int verdict = FileLocks.become_dmaster(self, db, key, keylen, data, datalen, rsn, flags, reqid, former)
-        if not self.lent.empty() and verdict == DONE and self.is_far(former):
-            self.lent[db.db_id].erase(string(key, <size_t>keylen))
+    cdef int become_dmaster(self, Db *db, const char *key, uint32_t keylen, const char *data,
+                            uint32_t datalen, uint64_t rsn, uint32_t flags, uint32_t reqid,
+                            uint32_t old_dmaster) noexcept nogil:
+        cdef int verdict = FileLocks.become_dmaster(self, db, key, keylen, data, datalen, rsn, flags, reqid,
+                                                    old_dmaster)
+        if not self.remote_keys.empty() and verdict == DONE and self.is_remote(old_dmaster):
+            self.remote_keys[db.db_id].erase(string(key, <size_t>keylen))
         return verdict

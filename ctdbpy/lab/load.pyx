@@ -35,7 +35,7 @@ cdef enum:
     CALL_DATA = 56
     MESSAGE_DATA = 44
     # How long to wait for packets before checking if the time is up.
-    LOOK_MS = 20
+    POLL_MS = 20
     # Waits are counted in buckets, 64 for each power of two of microseconds, so each is 1.6 % wide at most.
     FINE_BITS = 6
     FINE = 1 << FINE_BITS
@@ -50,14 +50,14 @@ cdef uint32_t HAS_DELEGATIONS = 0x01000000
 cdef struct Client:
     int fd
     char *buffer
-    size_t have
+    size_t buffered
     uint32_t key
     uint32_t reqid
-    uint64_t begun_ns
+    uint64_t start_ns
     uint64_t done
 
 
-cdef struct Copied:
+cdef struct RecordCopy:
     char *to
     size_t n
 
@@ -69,7 +69,7 @@ cdef uint64_t now_ns() noexcept nogil:
 
 
 cdef int copy_record(TDB_DATA key, TDB_DATA data, void *target) noexcept nogil:
-    cdef Copied *copied = <Copied *>target
+    cdef RecordCopy *copied = <RecordCopy *>target
     if data.dsize > RECORD_MAX:
         return -1
     memcpy(copied.to, data.dptr, data.dsize)
@@ -104,21 +104,22 @@ cdef class Load:
     cdef uint64_t seed
     cdef uint64_t end_ns
     # A walk changes `left` more records once each, from `next_key` on. Without a walk, records are random.
-    cdef bint walks
+    cdef bint is_walk
     cdef uint32_t next_key, left
-    cdef int busy
+    cdef int pending
     cdef char record[RECORD_MAX]
     cdef char packet[512]
     cdef uint64_t changes, migrations, wasted
     cdef uint64_t waits[BUCKETS]
     cdef bint failed
     # Ring mode forwards a message from node to node. With `fetches` it also changes one record each time.
-    cdef bint rings, fetches
+    cdef bint is_ring, fetches
     cdef uint32_t next_pnn
     cdef uint64_t srvid
     cdef uint64_t passes
 
-    def __cinit__(self, list fds, uint32_t pnn, uint32_t db_id, Tdb tdb, uint32_t keys, size_t size, uint64_t seed):
+    def __cinit__(self, list fds, uint32_t pnn, uint32_t db_id, Tdb tdb, uint32_t keys, size_t size,
+                  uint64_t seed):
         cdef epoll_event event
         self.count = len(fds)
         self.clients = <Client *>malloc(self.count * sizeof(Client))
@@ -148,17 +149,19 @@ cdef class Load:
 
     def run(self, double duration_s):
         """Let all clients change random records for this long."""
-        return self.work(duration_s)
+        return self.run_clients(duration_s)
 
     def walk(self, uint32_t first, uint32_t count, double timeout_s):
         """Change each of `count` records once, beginning with `first`; after the last key comes key 0."""
-        self.walks = True
+        self.is_walk = True
         self.next_key = first
         self.left = count
-        result = self.work(timeout_s)
-        self.walks = False
-        if self.left or self.busy:
-            raise RuntimeError(f"{self.left + self.busy} of {count} records did not arrive within {timeout_s:g} s")
+        result = self.run_clients(timeout_s)
+        self.is_walk = False
+        if self.left or self.pending:
+            raise RuntimeError(
+                f"{self.left + self.pending} of {count} records did not arrive within {timeout_s:g} s"
+            )
         return result
 
     def ring(self, uint32_t next_pnn, uint64_t srvid, bint starts, bint fetches, double duration_s):
@@ -166,27 +169,27 @@ cdef class Load:
 
         Needs one client, which has registered `srvid`. The node with `starts` sends the first message.
         """
-        self.rings = True
+        self.is_ring = True
         self.fetches = fetches
         self.next_pnn = next_pnn
         self.srvid = srvid
         self.passes = 0
         if starts:
-            self.pass_on(&self.clients[0])
-        result = self.work(duration_s)
-        self.rings = False
+            self.forward_message(&self.clients[0])
+        result = self.run_clients(duration_s)
+        self.is_ring = False
         result["passes"] = self.passes
         return result
 
-    cdef work(self, double duration_s):
+    cdef run_clients(self, double duration_s):
         self.changes = self.migrations = self.wasted = 0
         memset(self.waits, 0, sizeof(self.waits))
         self.end_ns = now_ns() + <uint64_t>(duration_s * 1e9)
-        self.busy = 0
+        self.pending = 0
         for i in range(self.count):
             self.clients[i].done = 0
         with nogil:
-            if not self.rings:
+            if not self.is_ring:
                 for i in range(self.count):
                     self.next_record(&self.clients[i])
             self.loop()
@@ -196,7 +199,7 @@ cdef class Load:
             "changes": self.changes,
             "migrations": self.migrations,
             "wasted": self.wasted,
-            "unanswered": self.busy,
+            "unanswered": self.pending,
             "per_client": [self.clients[i].done for i in range(self.count)],
             "waits": {i: self.waits[i] for i in range(BUCKETS) if self.waits[i]},
         }
@@ -220,10 +223,10 @@ cdef class Load:
     cdef void next_record(self, Client *client) noexcept nogil:
         """Change records that this node owns, until one has to be requested or everything is done."""
         while not self.failed:
-            client.begun_ns = now_ns()
-            if client.begun_ns >= self.end_ns:
+            client.start_ns = now_ns()
+            if client.start_ns >= self.end_ns:
                 return
-            if self.walks:
+            if self.is_walk:
                 if self.left == 0:
                     return
                 client.key = self.next_key
@@ -232,15 +235,15 @@ cdef class Load:
             else:
                 client.key = self.random() % self.keys
             if not self.try_change(client):
-                self.busy += 1
-                self.ask(client)
+                self.pending += 1
+                self.request_record(client)
                 return
 
     cdef bint try_change(self, Client *client) noexcept nogil:
         """Add one to the record's counter if this node owns the record."""
         cdef char key[KEY_BYTES]
         cdef TDB_DATA k, value
-        cdef Copied copied
+        cdef RecordCopy copied
         cdef uint64_t counter = 0
         cdef bint is_ours = False
         self.fill_key(key, client.key)
@@ -268,7 +271,8 @@ cdef class Load:
         tdb_chainunlock(self.tdb.ctx, k)
         return is_ours
 
-    cdef void put(self, Client *client, uint32_t operation, uint32_t destnode, size_t n) noexcept nogil:
+    cdef void send_packet(self, Client *client, uint32_t operation, uint32_t destnode,
+                          size_t n) noexcept nogil:
         store32(self.packet, <uint32_t>n)
         store32(self.packet + 4, MAGIC)
         store32(self.packet + 8, 1)
@@ -280,7 +284,7 @@ cdef class Load:
         if send(client.fd, self.packet, n, MSG_NOSIGNAL) != <ssize_t>n:
             self.failed = True
 
-    cdef void ask(self, Client *client) noexcept nogil:
+    cdef void request_record(self, Client *client) noexcept nogil:
         memset(self.packet + 32, 0, CALL_DATA - 32)
         client.reqid += 1
         store32(self.packet + 32, 1)
@@ -288,40 +292,40 @@ cdef class Load:
         store32(self.packet + 40, NULL_CALL)
         store32(self.packet + 48, KEY_BYTES)
         self.fill_key(self.packet + CALL_DATA, client.key)
-        self.put(client, OP_REQ_CALL, 0, CALL_DATA + KEY_BYTES)
+        self.send_packet(client, OP_REQ_CALL, 0, CALL_DATA + KEY_BYTES)
 
-    cdef void pass_on(self, Client *client) noexcept nogil:
+    cdef void forward_message(self, Client *client) noexcept nogil:
         memset(self.packet + 32, 0, MESSAGE_DATA + 4 - 32)
         store64(self.packet + 32, self.srvid)
         store32(self.packet + 40, 4)
-        self.put(client, OP_MESSAGE, self.next_pnn, MESSAGE_DATA + 4)
+        self.send_packet(client, OP_MESSAGE, self.next_pnn, MESSAGE_DATA + 4)
         self.passes += 1
 
-    cdef void fetched(self, Client *client) noexcept nogil:
+    cdef void handle_reply(self, Client *client) noexcept nogil:
         """Retry the change after the daemon's reply. The record may already have migrated away again."""
         if not self.try_change(client):
             self.wasted += 1
-            self.ask(client)
+            self.request_record(client)
             return
-        self.busy -= 1
+        self.pending -= 1
         self.migrations += 1
-        self.waits[bucket_of((now_ns() - client.begun_ns) // 1000)] += 1
-        if self.rings:
-            self.pass_on(client)
+        self.waits[bucket_of((now_ns() - client.start_ns) // 1000)] += 1
+        if self.is_ring:
+            self.forward_message(client)
         else:
             self.next_record(client)
 
-    cdef void come_round(self, Client *client) noexcept nogil:
+    cdef void handle_ring_message(self, Client *client) noexcept nogil:
         if not self.fetches:
-            self.pass_on(client)
+            self.forward_message(client)
             return
-        client.begun_ns = now_ns()
+        client.start_ns = now_ns()
         client.key = 0
         if self.try_change(client):
-            self.pass_on(client)
+            self.forward_message(client)
         else:
-            self.busy += 1
-            self.ask(client)
+            self.pending += 1
+            self.request_record(client)
 
     # -- packets -----------------------------------------------------------------------
 
@@ -331,41 +335,42 @@ cdef class Load:
         cdef int n, i
         cdef uint64_t now = now_ns(), limit_ns = self.end_ns + 2000000000
         while not self.failed and now < limit_ns:
-            if self.walks and not self.left and not self.busy:
+            if self.is_walk and not self.left and not self.pending:
                 return
-            if now >= self.end_ns and not self.busy:
+            if now >= self.end_ns and not self.pending:
                 return
-            n = epoll_wait(self.epfd, events, 64, LOOK_MS)
+            n = epoll_wait(self.epfd, events, 64, POLL_MS)
             for i in range(n):
-                self.readable(&self.clients[events[i].data.u64])
+                self.receive(&self.clients[events[i].data.u64])
             now = now_ns()
 
-    cdef void readable(self, Client *client) noexcept nogil:
-        cdef ssize_t got = recv(client.fd, client.buffer + client.have, BUFFER - client.have, MSG_DONTWAIT)
+    cdef void receive(self, Client *client) noexcept nogil:
+        cdef ssize_t got = recv(client.fd, client.buffer + client.buffered, BUFFER - client.buffered,
+                                MSG_DONTWAIT)
         cdef uint32_t length, operation
         cdef size_t at = 0
         if got <= 0:
             if got == 0 or (errno != EAGAIN and errno != EINTR):
                 self.failed = True
             return
-        client.have += got
-        while client.have - at >= 32:
+        client.buffered += got
+        while client.buffered - at >= 32:
             length = load32(client.buffer + at)
             if length < 32 or length > BUFFER:
                 self.failed = True
                 return
-            if client.have - at < length:
+            if client.buffered - at < length:
                 break
             operation = load32(client.buffer + at + 16)
             if operation == OP_REPLY_CALL and load32(client.buffer + at + 28) == client.reqid:
-                self.fetched(client)
-            elif operation == OP_MESSAGE and self.rings and load64(client.buffer + at + 32) == self.srvid:
+                self.handle_reply(client)
+            elif operation == OP_MESSAGE and self.is_ring and load64(client.buffer + at + 32) == self.srvid:
                 if now_ns() < self.end_ns:
-                    self.come_round(client)
+                    self.handle_ring_message(client)
             at += length
         if at:
-            memmove(client.buffer, client.buffer + at, client.have - at)
-            client.have -= at
+            memmove(client.buffer, client.buffer + at, client.buffered - at)
+            client.buffered -= at
 
 
 def repeat_control(int fd, bytearray packet, tuple counters, double duration_s):
@@ -376,36 +381,36 @@ def repeat_control(int fd, bytearray packet, tuple counters, double duration_s):
     """
     cdef char *p = packet
     cdef char buffer[BUFFER]
-    cdef size_t n = len(packet), have
+    cdef size_t n = len(packet), buffered
     cdef ssize_t got
     cdef int status = 0
-    cdef uint64_t begun_ns, done_ns = now_ns(), end_ns = done_ns + <uint64_t>(duration_s * 1e9)
-    cdef list took = []
+    cdef uint64_t start_ns, done_ns = now_ns(), end_ns = done_ns + <uint64_t>(duration_s * 1e9)
+    cdef list latencies = []
     while done_ns < end_ns:
         for offset in counters:
             store64(p + <size_t>offset, load64(p + <size_t>offset) + 1)
         store32(p + 28, load32(p + 28) + 1)
-        begun_ns = now_ns()
+        start_ns = now_ns()
         with nogil:
-            have = 0
+            buffered = 0
             got = send(fd, p, n, MSG_NOSIGNAL)
-            while got > 0 and (have < 44 or have < load32(buffer)):
-                got = recv(fd, buffer + have, BUFFER - have, 0)
-                have += got if got > 0 else 0
+            while got > 0 and (buffered < 44 or buffered < load32(buffer)):
+                got = recv(fd, buffer + buffered, BUFFER - buffered, 0)
+                buffered += got if got > 0 else 0
         if got <= 0 or load32(buffer + 16) != OP_REPLY_CONTROL or load32(buffer + 28) != load32(p + 28):
             raise RuntimeError("the daemon did not answer a control")
         status = <int>load32(buffer + 32)
         if status != 0:
-            raise RuntimeError(f"the daemon refused control {len(took)}: status {status}")
+            raise RuntimeError(f"the daemon refused control {len(latencies)}: status {status}")
         done_ns = now_ns()
-        took.append(done_ns - begun_ns)
-    return took
+        latencies.append(done_ns - start_ns)
+    return latencies
 
 
 def count_messages(int fd, double timeout_s):
     """Read a traverse's messages from a blocking socket to the end. Returns (records, bytes of data)."""
     cdef char *buffer = <char *>malloc(TRAVERSE_BUFFER)
-    cdef size_t have = 0, at
+    cdef size_t buffered = 0, at
     cdef ssize_t got
     cdef uint32_t length
     cdef uint64_t records = 0, total = 0
@@ -413,18 +418,18 @@ def count_messages(int fd, double timeout_s):
     cdef uint64_t end_ns = now_ns() + <uint64_t>(timeout_s * 1e9)
     with nogil:
         while not done and not broken and now_ns() < end_ns:
-            got = recv(fd, buffer + have, TRAVERSE_BUFFER - have, 0)
+            got = recv(fd, buffer + buffered, TRAVERSE_BUFFER - buffered, 0)
             if got <= 0:
                 broken = True
                 break
-            have += got
+            buffered += got
             at = 0
-            while have - at >= 32:
+            while buffered - at >= 32:
                 length = load32(buffer + at)
                 if length < 32 or length > TRAVERSE_BUFFER:
                     broken = True
                     break
-                if have - at < length:
+                if buffered - at < length:
                     break
                 if load32(buffer + at + 16) == OP_MESSAGE and length >= 60:
                     if load32(buffer + at + 52) == 0 and load32(buffer + at + 56) == 0:
@@ -433,8 +438,8 @@ def count_messages(int fd, double timeout_s):
                         records += 1
                         total += load32(buffer + at + 56)
                 at += length
-            memmove(buffer, buffer + at, have - at)
-            have -= at
+            memmove(buffer, buffer + at, buffered - at)
+            buffered -= at
     free(buffer)
     if not done:
         raise RuntimeError(f"the traverse ended after {records} records without its end marker")

@@ -30,7 +30,7 @@ cdef extern from *:
     static inline void store_progress(LeasePage *page, uint64_t turns) {
         __atomic_store_n(&page->progress, turns, __ATOMIC_RELEASE);
     }
-    static inline void store_looked(LeasePage *page, int64_t at_us) {
+    static inline void store_guard_time(LeasePage *page, int64_t at_us) {
         __atomic_store_n(&page->guard_us, at_us, __ATOMIC_RELEASE);
     }
     """
@@ -44,4 +44,4 @@ cdef extern from *:
     void store_hold(LeasePage *page, int64_t until_us) noexcept nogil
     uint64_t load_progress(const LeasePage *page) noexcept nogil
     void store_progress(LeasePage *page, uint64_t turns) noexcept nogil
-    void store_looked(LeasePage *page, int64_t at_us) noexcept nogil
+    void store_guard_time(LeasePage *page, int64_t at_us) noexcept nogil

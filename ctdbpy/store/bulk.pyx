@@ -30,8 +30,8 @@ from ctdbpy.store.libtdb cimport (
     tdb_traverse_chain,
     tdb_unlockall_read,
 )
-from ctdbpy.store.packed cimport Packed, get32, put, put32, release, reserve
-from ctdbpy.store.storing cimport AUTOMATIC, RO_FLAGS, VACUUM_MIGRATED, Storing, storing
+from ctdbpy.store.packed cimport ByteBuffer, get32, put, put32, release, reserve
+from ctdbpy.store.storing cimport AUTOMATIC, RO_FLAGS, VACUUM_MIGRATED, StoreDecision, decide_store
 from ctdbpy.store.tdb cimport Tdb
 
 from ctdbpy.errors import ProtocolError, StoreError
@@ -42,9 +42,9 @@ cdef enum:
     REC_BUFFER_SIZE = 8
     # A vacuum scan is background work. After this many records it sleeps about ten times as long as it ran.
     SCAN_RECORDS = 5000
-    SCAN_REST_US = 10000
+    SCAN_SLEEP_US = 10000
 
-cdef enum WalkKind:
+cdef enum ScanKind:
     TRAVERSE
     PULL
     VACUUM_SCAN
@@ -56,12 +56,12 @@ class RecordRefused(StoreError):
     """A record was refused, because the stored one is as new or newer and has other data."""
 
 
-cdef struct Filter:
-    WalkKind kind
+cdef struct ScanState:
+    ScanKind kind
     bint owned_only          # only records whose dmaster is pnn
     bint with_empty
     uint32_t pnn
-    uint32_t number          # TRAVERSE, VACUUM_SCAN: reqid of each record; PULL: db_id of each buffer
+    uint32_t tag          # TRAVERSE, VACUUM_SCAN: reqid of each record; PULL: db_id of each buffer
     uint32_t lmaster
     uint32_t *lmasters
     uint32_t lmaster_count
@@ -70,22 +70,22 @@ cdef struct Filter:
     uint32_t chunk_count
     uint64_t count
     bint out_of_memory
-    Packed packed            # chunks back to back, the last one unfinished
-    Packed ends              # size_t: where each finished chunk ends
+    ByteBuffer packed            # chunks back to back, the last one unfinished
+    ByteBuffer ends              # size_t: where each finished chunk ends
 
 
-cdef bint _begin_chunk(Filter *f) noexcept nogil:
+cdef bint _begin_chunk(ScanState *f) noexcept nogil:
     f.chunk_start = f.packed.size
     f.chunk_count = 0
     if f.kind == PULL:
         if not reserve(&f.packed, REC_BUFFER_SIZE):
             return False
-        put32(&f.packed, f.number)
+        put32(&f.packed, f.tag)
         put32(&f.packed, 0)
     return True
 
 
-cdef bint _end_chunk(Filter *f) noexcept nogil:
+cdef bint _end_chunk(ScanState *f) noexcept nogil:
     if not reserve(&f.ends, sizeof(size_t)):
         return False
     if f.kind == PULL:
@@ -94,7 +94,7 @@ cdef bint _end_chunk(Filter *f) noexcept nogil:
     return True
 
 
-cdef bint _wanted(Filter *f, TDB_DATA key, TDB_DATA data) noexcept nogil:
+cdef bint _matches(ScanState *f, TDB_DATA key, TDB_DATA data) noexcept nogil:
     if f.kind == PULL:
         if data.dsize < HEADER_SIZE:
             # Data shorter than a header is not a record, and other nodes refuse a buffer that contains it.
@@ -111,10 +111,10 @@ cdef bint _wanted(Filter *f, TDB_DATA key, TDB_DATA data) noexcept nogil:
     return f.with_empty or data.dsize > HEADER_SIZE
 
 
-cdef int _walk_record(tdb_context *ctx, TDB_DATA key, TDB_DATA data, void *private) noexcept nogil:
-    cdef Filter *f = <Filter *>private
+cdef int _scan_record(tdb_context *ctx, TDB_DATA key, TDB_DATA data, void *private) noexcept nogil:
+    cdef ScanState *f = <ScanState *>private
     cdef size_t size
-    if not _wanted(f, key, data):
+    if not _matches(f, key, data):
         return 0
     size = REC_DATA_SIZE + key.dsize + data.dsize
     if f.chunk_count and f.packed.size - f.chunk_start + size > f.limit:
@@ -125,7 +125,7 @@ cdef int _walk_record(tdb_context *ctx, TDB_DATA key, TDB_DATA data, void *priva
         f.out_of_memory = True
         return 1
     put32(&f.packed, <uint32_t>size)
-    put32(&f.packed, 0 if f.kind == PULL else f.number)
+    put32(&f.packed, 0 if f.kind == PULL else f.tag)
     put32(&f.packed, <uint32_t>key.dsize)
     put32(&f.packed, <uint32_t>data.dsize)
     put(&f.packed, key.dptr, key.dsize)
@@ -135,7 +135,7 @@ cdef int _walk_record(tdb_context *ctx, TDB_DATA key, TDB_DATA data, void *priva
     return 0
 
 
-cdef class Walk:
+cdef class Scan:
     """Iterates over the records of a TDB, in chunks of at most `limit` bytes (or one larger record).
 
     No lock is held between chunks. A record that exists all the time is returned once; one that is stored or
@@ -143,7 +143,7 @@ cdef class Walk:
     """
 
     cdef Tdb tdb
-    cdef Filter filter
+    cdef ScanState state
     cdef uint32_t chain
     cdef uint64_t scanned
     cdef bint done
@@ -151,9 +151,9 @@ cdef class Walk:
     cdef bytes starts
 
     def __cinit__(self):
-        self.filter.lmasters = NULL
-        self.filter.packed.base = NULL
-        self.filter.ends.base = NULL
+        self.state.lmasters = NULL
+        self.state.packed.base = NULL
+        self.state.ends.base = NULL
         self.ready = []
 
     def __init__(self):
@@ -161,9 +161,9 @@ cdef class Walk:
             raise TypeError("use traverse, pull or vacuum_scan")
 
     def __dealloc__(self):
-        free(self.filter.lmasters)
-        release(&self.filter.packed)
-        release(&self.filter.ends)
+        free(self.state.lmasters)
+        release(&self.state.packed)
+        release(&self.state.ends)
 
     def __iter__(self):
         return self
@@ -178,14 +178,14 @@ cdef class Walk:
     @property
     def count(self):
         """Number of records read so far."""
-        return self.filter.count
+        return self.state.count
 
     def skip_empty(self, bytes starts):
         """Skip empty chains. starts: the result of `chains.chain_starts`."""
         assert starts is None or len(starts) == 4 * self.tdb.hash_size
         self.starts = starts
 
-    def at_once(self):
+    def read_all(self):
         """Read all records into memory now. Returns self.
 
         The records are one consistent state of the database: other processes cannot change it until this
@@ -201,7 +201,7 @@ cdef class Walk:
 
     cdef int _advance(self) except -1:
         cdef tdb_context *ctx = self.tdb.handle()
-        cdef Filter *f = &self.filter
+        cdef ScanState *f = &self.state
         cdef uint32_t chains = tdb_hash_size(ctx)
         cdef int status = 0
         cdef size_t at = 0
@@ -215,18 +215,18 @@ cdef class Walk:
                 if starts != NULL and get32(starts + 4 * <size_t>self.chain) == 0:
                     self.chain += 1
                     continue
-                status = tdb_traverse_chain(ctx, self.chain, _walk_record, f)
+                status = tdb_traverse_chain(ctx, self.chain, _scan_record, f)
                 if status < 0 or f.out_of_memory:
                     break
                 self.chain += 1
                 self.scanned += status
                 if f.kind == VACUUM_SCAN and self.scanned >= SCAN_RECORDS:
                     self.scanned = 0
-                    usleep(SCAN_REST_US)
+                    usleep(SCAN_SLEEP_US)
         if f.out_of_memory:
             raise MemoryError
         if status < 0:
-            raise self.tdb.failure("walk over")
+            raise self.tdb.make_error("walk over")
         if self.chain >= chains:
             self.done = True
             if f.chunk_count and not _end_chunk(f):
@@ -244,16 +244,16 @@ cdef class Walk:
         return 0
 
 
-cdef Walk _walk(Tdb tdb, WalkKind kind, size_t limit, uint32_t number):
-    cdef Walk walk = Walk.__new__(Walk)
+cdef Scan _new_scan(Tdb tdb, ScanKind kind, size_t limit, uint32_t tag):
+    cdef Scan scan = Scan.__new__(Scan)
     tdb.handle()
-    walk.tdb = tdb
-    walk.filter.kind = kind
-    walk.filter.limit = limit
-    walk.filter.number = number
-    if not _begin_chunk(&walk.filter):
+    scan.tdb = tdb
+    scan.state.kind = kind
+    scan.state.limit = limit
+    scan.state.tag = tag
+    if not _begin_chunk(&scan.state):
         raise MemoryError
-    return walk
+    return scan
 
 
 cdef uint32_t *_copy_lmasters(tuple lmasters) except? NULL:
@@ -279,31 +279,32 @@ def traverse(Tdb tdb not None, *, uint32_t reqid, owner=None, bint with_empty=Fa
     owner: for a volatile database, only return records with this dmaster; None: return all records.
     with_empty: return records without data, too.
     """
-    cdef Walk walk = _walk(tdb, TRAVERSE, limit, reqid)
+    cdef Scan scan = _new_scan(tdb, TRAVERSE, limit, reqid)
     if owner is not None:
-        walk.filter.owned_only = True
-        walk.filter.pnn = owner
-    walk.filter.with_empty = with_empty
-    return walk
+        scan.state.owned_only = True
+        scan.state.pnn = owner
+    scan.state.with_empty = with_empty
+    return scan
 
 
-def pull(Tdb tdb not None, *, uint32_t db_id, uint32_t lmaster=0xFFFFFFFF, tuple lmasters=(), size_t limit=1000000):
+def pull(Tdb tdb not None, *, uint32_t db_id, uint32_t lmaster=0xFFFFFFFF, tuple lmasters=(),
+         size_t limit=1000000):
     """Start a scan for a recovery. Each chunk is one rec_buffer.
 
     lmaster: only return the records that belong to this lmaster in the map `lmasters`.
     """
-    cdef Walk walk = _walk(tdb, PULL, limit, db_id)
-    walk.filter.lmaster = lmaster
-    walk.filter.lmasters = _copy_lmasters(lmasters)
-    walk.filter.lmaster_count = len(lmasters)
-    return walk
+    cdef Scan scan = _new_scan(tdb, PULL, limit, db_id)
+    scan.state.lmaster = lmaster
+    scan.state.lmasters = _copy_lmasters(lmasters)
+    scan.state.lmaster_count = len(lmasters)
+    return scan
 
 
 def vacuum_scan(Tdb tdb not None, *, uint32_t pnn, size_t limit=131072):
     """Start a scan for the empty records with dmaster pnn. Its chunks are back-to-back rec_data."""
-    cdef Walk walk = _walk(tdb, VACUUM_SCAN, limit, 0)
-    walk.filter.pnn = pnn
-    return walk
+    cdef Scan scan = _new_scan(tdb, VACUUM_SCAN, limit, 0)
+    scan.state.pnn = pnn
+    return scan
 
 
 cdef struct Counts:
@@ -332,7 +333,7 @@ def count(Tdb tdb not None):
             status = tdb_traverse_chain(ctx, chain, _count_record, &counts)
             chain += 1
     if status < 0:
-        raise tdb.failure("count the records of")
+        raise tdb.make_error("count the records of")
     return counts.records, counts.with_data
 
 
@@ -348,23 +349,30 @@ cdef uint32_t _check_buffer(bytes buffer, uint32_t db_id) except? 0xFFFFFFFF:
     cdef uint32_t records
     cdef uint64_t length
     if size < REC_BUFFER_SIZE:
-        raise ProtocolError(f"cannot decode a rec_buffer: {size} bytes, {REC_BUFFER_SIZE} needed for its head")
+        raise ProtocolError(
+            f"cannot decode a rec_buffer: {size} bytes, {REC_BUFFER_SIZE} needed for its head"
+        )
     if get32(base) != db_id:
-        raise ProtocolError(f"cannot store a rec_buffer: it is of database {get32(base):#010x}, not {db_id:#010x}")
+        raise ProtocolError(
+            f"cannot store a rec_buffer: it is of database {get32(base):#010x}, not {db_id:#010x}"
+        )
     records = get32(base + 4)
     for i in range(records):
         if size - at < REC_DATA_SIZE:
             raise ProtocolError(f"cannot decode a rec_buffer: record {i} of {records} begins past its end")
         length = get32(base + at)
-        if length > size - at or length < <uint64_t>REC_DATA_SIZE + get32(base + at + 8) + get32(base + at + 12):
-            raise ProtocolError(f"cannot decode a rec_buffer: record {i} of {records} has a length that does not fit")
+        if length > size - at \
+                or length < <uint64_t>REC_DATA_SIZE + get32(base + at + 8) + get32(base + at + 12):
+            raise ProtocolError(
+                f"cannot decode a rec_buffer: record {i} of {records} has a length that does not fit"
+            )
         if get32(base + at + 12) < HEADER_SIZE:
             raise ProtocolError(f"cannot decode a rec_buffer: record {i} of {records} has no record header")
         at += length
     return records
 
 
-cdef struct Stored:
+cdef struct Comparison:
     # The record stored under a key, compared with new data.
     bint found
     bint same
@@ -374,7 +382,7 @@ cdef struct Stored:
 
 
 cdef int _compare(TDB_DATA key, TDB_DATA data, void *private) noexcept nogil:
-    cdef Stored *stored = <Stored *>private
+    cdef Comparison *stored = <Comparison *>private
     if data.dsize < HEADER_SIZE:
         return 0
     stored.found = True
@@ -385,14 +393,14 @@ cdef int _compare(TDB_DATA key, TDB_DATA data, void *private) noexcept nogil:
     return 0
 
 
-cdef enum Outcome:
+cdef enum StoreResult:
     FAILED = -1
     KEPT
     DROPPED
     SCHEDULED
 
 
-cdef Outcome _store(
+cdef StoreResult _store(
     tdb_context *ctx,
     TDB_DATA key,
     TDB_DATA record,
@@ -407,8 +415,8 @@ cdef Outcome _store(
     cdef TDB_DATA parts[2]
     cdef uint64_t rsn
     cdef uint32_t dmaster, flags, lmaster
-    cdef Storing how
-    how.is_kept, how.is_new, how.is_for_vacuum = True, False, False
+    cdef StoreDecision decision
+    decision.is_kept, decision.increments_rsn, decision.needs_vacuum = True, False, False
     memcpy(header, record.dptr, HEADER_SIZE)
     flags = get32(header + 16) & ~clear
     parts[1].dptr = record.dptr + HEADER_SIZE
@@ -416,13 +424,13 @@ cdef Outcome _store(
     if is_volatile:
         dmaster = get32(header + 8)
         lmaster = lmasters[tdb_jenkins_hash(&key) % lmaster_count] if lmaster_count else 0xFFFFFFFFU
-        how = storing(flags, dmaster, lmaster, pnn, parts[1].dsize == 0)
-        if how.is_new:
+        decision = decide_store(flags, dmaster, lmaster, pnn, parts[1].dsize == 0)
+        if decision.increments_rsn:
             memcpy(&rsn, header, 8)
             rsn += 1
             memcpy(header, &rsn, 8)
         flags &= ~<uint32_t>(VACUUM_MIGRATED | AUTOMATIC)
-    if not how.is_kept:
+    if not decision.is_kept:
         if tdb_delete(ctx, key) != 0 and tdb_error(ctx) != TDB_ERR_NOEXIST:
             return FAILED
         return DROPPED
@@ -431,7 +439,7 @@ cdef Outcome _store(
     parts[0].dsize = HEADER_SIZE
     if tdb_storev(ctx, key, parts, 2, 0) != 0:
         return FAILED
-    return SCHEDULED if how.is_for_vacuum else KEPT
+    return SCHEDULED if decision.needs_vacuum else KEPT
 
 
 def push(
@@ -455,7 +463,7 @@ def push(
     cdef uint32_t map_size = len(lmasters)
     cdef size_t at = REC_BUFFER_SIZE
     cdef TDB_DATA key, record
-    cdef Outcome outcome = KEPT
+    cdef StoreResult outcome = KEPT
     cdef uint32_t i = 0
     scheduled = []
     try:
@@ -473,7 +481,7 @@ def push(
     finally:
         free(map)
     if outcome == FAILED:
-        raise tdb.failure(f"store record {PyBytes_FromStringAndSize(<char *>key.dptr, key.dsize)!r} in")
+        raise tdb.make_error(f"store record {PyBytes_FromStringAndSize(<char *>key.dptr, key.dsize)!r} in")
     return records, scheduled
 
 
@@ -485,14 +493,14 @@ def update_records(
     bint is_volatile=False,
     uint32_t pnn=0xFFFFFFFF,
     tuple lmasters=(),
-    bint prunes=False,
+    bint deletes_empty=False,
     prepare=None,
 ):
     """Store a rec_buffer as UPDATE_RECORD does. Returns the number of records stored.
 
     A persistent or replicated database stores all records or none, in one transaction. A volatile
     database replaces only older records that exist, each under its chain lock; if one is refused, those
-    before it stay stored. prunes: empty records of a transaction are deleted instead of stored.
+    before it stay stored. deletes_empty: empty records of a transaction are deleted instead of stored.
     prepare: called just before the transaction on a file commits.
 
     Raises RecordRefused if a stored record has the same or a higher rsn and other data. Raises
@@ -503,14 +511,14 @@ def update_records(
         return _update(tdb, buffer, records, True, pnn, lmasters, False)
     if not tdb.is_in_memory:
         with tdb.transaction():
-            stored = _update(tdb, buffer, records, False, pnn, lmasters, prunes)
+            stored = _update(tdb, buffer, records, False, pnn, lmasters, deletes_empty)
             if prepare is not None:
                 prepare()
         return stored
     # A TDB in memory has no transactions: after an error, put back the old records.
     before = {key: tdb.fetch(key) for key in _keys(buffer, records)}
     try:
-        return _update(tdb, buffer, records, False, pnn, lmasters, prunes)
+        return _update(tdb, buffer, records, False, pnn, lmasters, deletes_empty)
     except StoreError:
         for key, value in before.items():
             if value is None:
@@ -539,13 +547,13 @@ cdef list _keys(bytes buffer, uint32_t records):
 
 
 cdef int _update(Tdb tdb, bytes buffer, uint32_t records, bint is_volatile, uint32_t pnn, tuple lmasters,
-                 bint prunes) except -1:
+                 bint deletes_empty) except -1:
     cdef tdb_context *ctx = tdb.handle()
     cdef const unsigned char *at = <const unsigned char *>PyBytes_AS_STRING(buffer) + REC_BUFFER_SIZE
     cdef uint32_t *map = _copy_lmasters(lmasters)
     cdef uint32_t map_size = len(lmasters)
     cdef TDB_DATA key, record
-    cdef Stored stored
+    cdef Comparison stored
     cdef uint64_t rsn = 0
     cdef uint32_t i = 0
     cdef int updated = 0
@@ -575,7 +583,7 @@ cdef int _update(Tdb tdb, bytes buffer, uint32_t records, bint is_volatile, uint
                         # a volatile database keeps its header, so that a late update cannot roll back the
                         # dmaster's record. Other databases have no dmaster, and store the new header.
                         refused = not stored.same
-                    elif prunes and stored.size == 0:
+                    elif deletes_empty and stored.size == 0:
                         failed = stored.found and tdb_delete(ctx, key) != 0
                     elif _store(ctx, key, record, is_volatile, 0, pnn, map, map_size) == FAILED:
                         failed = True
@@ -586,7 +594,7 @@ cdef int _update(Tdb tdb, bytes buffer, uint32_t records, bint is_volatile, uint
     finally:
         free(map)
     if failed:
-        raise tdb.failure(f"store record {PyBytes_FromStringAndSize(<char *>key.dptr, key.dsize)!r} in")
+        raise tdb.make_error(f"store record {PyBytes_FromStringAndSize(<char *>key.dptr, key.dsize)!r} in")
     if refused:
         raise RecordRefused(
             f"cannot update record {PyBytes_FromStringAndSize(<char *>key.dptr, key.dsize)!r} in"

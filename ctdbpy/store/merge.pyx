@@ -39,11 +39,11 @@ cdef struct Record:
     uint32_t keylen
     uint32_t datalen
     # Bytes reserved for the data: a newer copy of up to this size replaces the old one in place.
-    uint32_t room
+    uint32_t capacity
 
 
 cdef struct Block:
-    Block *before
+    Block *previous
     size_t used
     size_t size
 
@@ -73,44 +73,45 @@ cdef struct Table:
     uint64_t records
 
 
-cdef bint _is_newer(const unsigned char *data, const unsigned char *held, uint32_t pnn) noexcept nogil:
+cdef bint _is_newer(const unsigned char *data, const unsigned char *existing, uint32_t pnn) noexcept nogil:
     cdef uint64_t rsn = _rsn(data)
-    cdef uint64_t held_rsn = _rsn(held)
-    if rsn != held_rsn:
-        return rsn > held_rsn
+    cdef uint64_t existing_rsn = _rsn(existing)
+    if rsn != existing_rsn:
+        return rsn > existing_rsn
     return get32(data + 8) == pnn
 
 
 cdef Record *_new_record(Table *table, uint32_t keylen, uint32_t datalen) noexcept nogil:
     cdef size_t size = (sizeof(Record) + keylen + datalen + 7) & ~<size_t>7
-    cdef size_t wanted
+    cdef size_t new_size
     cdef Block *block = table.block
     cdef Record *record
     if block == NULL or block.size - block.used < size:
-        wanted = max(size, <size_t>BLOCK_BYTES)
-        block = <Block *>malloc(sizeof(Block) + wanted)
+        new_size = max(size, <size_t>BLOCK_BYTES)
+        block = <Block *>malloc(sizeof(Block) + new_size)
         if block == NULL:
             return NULL
-        block.before = table.block
+        block.previous = table.block
         block.used = 0
-        block.size = wanted
+        block.size = new_size
         table.block = block
     record = <Record *>(<char *>block + sizeof(Block) + block.used)
     block.used += size
     record.keylen = keylen
-    record.datalen = record.room = datalen
+    record.datalen = record.capacity = datalen
     return record
 
 
 cdef bint _put(
-    Table *table, unsigned char *key, uint32_t keylen, const unsigned char *data, uint32_t datalen, uint32_t pnn
+    Table *table, unsigned char *key, uint32_t keylen, const unsigned char *data, uint32_t datalen,
+    uint32_t pnn,
 ) noexcept nogil:
     # Add a copy if it is newer than the one in the table. False if memory runs out.
     cdef TDB_DATA hashed
     cdef uint32_t hash, chain
-    cdef Record *held
-    cdef Record *before = NULL
-    cdef Record *made
+    cdef Record *existing
+    cdef Record *previous = NULL
+    cdef Record *record
     if datalen < HEADER_BYTES or keylen == 0:
         return True
     if table.heads == NULL:
@@ -122,62 +123,62 @@ cdef bint _put(
     hashed.dsize = keylen
     hash = tdb_jenkins_hash(&hashed)
     chain = hash % table.chains
-    held = table.heads[chain]
-    while held != NULL:
-        if held.hash == hash and held.keylen == keylen and memcmp(_key(held), key, keylen) == 0:
+    existing = table.heads[chain]
+    while existing != NULL:
+        if existing.hash == hash and existing.keylen == keylen and memcmp(_key(existing), key, keylen) == 0:
             break
-        before = held
-        held = held.next
-    if held != NULL:
-        if not _is_newer(data, _data(held), pnn):
+        previous = existing
+        existing = existing.next
+    if existing != NULL:
+        if not _is_newer(data, _data(existing), pnn):
             return True
-        if datalen <= held.room:
-            memcpy(_data(held), data, datalen)
-            held.datalen = datalen
+        if datalen <= existing.capacity:
+            memcpy(_data(existing), data, datalen)
+            existing.datalen = datalen
             return True
-    made = _new_record(table, keylen, datalen)
-    if made == NULL:
+    record = _new_record(table, keylen, datalen)
+    if record == NULL:
         return False
-    made.hash = hash
-    memcpy(_key(made), key, keylen)
-    memcpy(_data(made), data, datalen)
-    if held == NULL:
-        made.next = NULL
+    record.hash = hash
+    memcpy(_key(record), key, keylen)
+    memcpy(_data(record), data, datalen)
+    if existing == NULL:
+        record.next = NULL
         table.records += 1
     else:
         # The memory of the old copy is freed only with the whole table.
-        made.next = held.next
-    if before == NULL:
-        table.heads[chain] = made
+        record.next = existing.next
+    if previous == NULL:
+        table.heads[chain] = record
     else:
-        before.next = made
+        previous.next = record
     return True
 
 
-cdef struct Own:
-    # Arguments and results of `_take_own`.
+cdef struct LocalScan:
+    # Arguments and results of `_add_local_record`.
     Table *table
     uint32_t pnn
     uint64_t count
     bint out_of_memory
 
 
-cdef int _take_own(tdb_context *ctx, TDB_DATA key, TDB_DATA data, void *private) noexcept nogil:
-    cdef Own *own = <Own *>private
-    own.count += 1
-    if not _put(own.table, key.dptr, <uint32_t>key.dsize, data.dptr, <uint32_t>data.dsize, own.pnn):
-        own.out_of_memory = True
+cdef int _add_local_record(tdb_context *ctx, TDB_DATA key, TDB_DATA data, void *private) noexcept nogil:
+    cdef LocalScan *scan = <LocalScan *>private
+    scan.count += 1
+    if not _put(scan.table, key.dptr, <uint32_t>key.dsize, data.dptr, <uint32_t>data.dsize, scan.pnn):
+        scan.out_of_memory = True
         return 1
     return 0
 
 
-cdef class Merge:
+cdef class MergeTable:
     """Merges copies: `add` those of all nodes, then read the result with `next_buffer`."""
 
     cdef Table table
     cdef uint32_t db_id
     cdef bint is_volatile
-    # Where the next `take` continues.
+    # Where the next `next_buffer` continues.
     cdef uint32_t chain
     cdef Record *cursor
     cdef bint is_reading
@@ -195,11 +196,11 @@ cdef class Merge:
         self.is_reading = False
 
     def __dealloc__(self):
-        cdef Block *before
+        cdef Block *previous
         while self.table.block != NULL:
-            before = self.table.block.before
+            previous = self.table.block.previous
             free(self.table.block)
-            self.table.block = before
+            self.table.block = previous
         free(self.table.heads)
 
     def __len__(self):
@@ -230,7 +231,7 @@ cdef class Merge:
             left -= length
         return count
 
-    def add_own(self, Tdb tdb not None, uint32_t pnn, bytes starts=None):
+    def add_local(self, Tdb tdb not None, uint32_t pnn, bytes starts=None):
         """Merge the records of this node's own file; returns their number. Raises StoreError.
 
         starts: the result of `chains.chain_starts`, to leave out empty chains.
@@ -238,30 +239,30 @@ cdef class Merge:
         cdef tdb_context *ctx = tdb.handle()
         cdef uint32_t chains = tdb_hash_size(ctx)
         cdef uint32_t chain
-        cdef Own own
+        cdef LocalScan scan
         cdef int status = 0
         cdef const unsigned char *used = NULL
         if starts is not None:
             assert <size_t>len(starts) == 4 * <size_t>chains
             used = starts
-        own.table = &self.table
-        own.pnn = pnn
-        own.count = 0
-        own.out_of_memory = False
+        scan.table = &self.table
+        scan.pnn = pnn
+        scan.count = 0
+        scan.out_of_memory = False
         with nogil:
             for chain in range(chains):
                 if used != NULL and get32(used + 4 * <size_t>chain) == 0:
                     continue
-                status = tdb_traverse_chain(ctx, chain, _take_own, &own)
-                if status < 0 or own.out_of_memory:
+                status = tdb_traverse_chain(ctx, chain, _add_local_record, &scan)
+                if status < 0 or scan.out_of_memory:
                     break
-        if own.out_of_memory:
+        if scan.out_of_memory:
             raise MemoryError
         if status < 0:
-            raise tdb.failure("walk over")
-        return own.count
+            raise tdb.make_error("walk over")
+        return scan.count
 
-    cdef Record *following(self, Record *record) noexcept:
+    cdef Record *next_record(self, Record *record) noexcept:
         # The next record with data. Records without data are deleted ones.
         while True:
             record = record.next if record != NULL else self.table.heads[self.chain]
@@ -273,7 +274,7 @@ cdef class Merge:
             if record.datalen > HEADER_BYTES:
                 return record
 
-    def take(self, uint32_t leader, size_t limit):
+    def next_buffer(self, uint32_t leader, size_t limit):
         """Return the next rec_buffer and its number of records; after the last one (b"", 0).
 
         The buffer has at most `limit` bytes, or one larger record. In a volatile database, the records get
@@ -290,7 +291,7 @@ cdef class Merge:
         if not self.is_reading:
             self.is_reading = True
             self.chain = 0
-            self.cursor = self.following(NULL) if self.table.records else NULL
+            self.cursor = self.next_record(NULL) if self.table.records else NULL
         from_chain = self.chain
         record = self.cursor
         while self.cursor != NULL:
@@ -299,7 +300,7 @@ cdef class Merge:
                 break
             size += length
             count += 1
-            self.cursor = self.following(self.cursor)
+            self.cursor = self.next_record(self.cursor)
         if count == 0:
             return b"", 0
         buffer = PyBytes_FromStringAndSize(NULL, size)

@@ -5,34 +5,34 @@ from libc.stdint cimport uint32_t
 from libc.stdlib cimport free, realloc
 from libc.string cimport memcpy
 
-cdef struct Packed:
+cdef struct ByteBuffer:
     unsigned char *base
     size_t size
-    size_t room
+    size_t capacity
 
 # Reserve space for `more` bytes, doubling the capacity as needed; False if memory runs out.
-cdef inline bint reserve(Packed *packed, size_t more) noexcept nogil:
-    cdef size_t room
+cdef inline bint reserve(ByteBuffer *packed, size_t more) noexcept nogil:
+    cdef size_t capacity
     cdef void *base
-    if packed.size + more <= packed.room:
+    if packed.size + more <= packed.capacity:
         return True
-    room = packed.room * 2 if packed.room > 2048 else 4096
-    while room < packed.size + more:
-        room *= 2
-    base = realloc(packed.base, room)
+    capacity = packed.capacity * 2 if packed.capacity > 2048 else 4096
+    while capacity < packed.size + more:
+        capacity *= 2
+    base = realloc(packed.base, capacity)
     if base == NULL:
         return False
     packed.base = <unsigned char *>base
-    packed.room = room
+    packed.capacity = capacity
     return True
 
 # Append bytes. Call `reserve` first, also for `put32`.
-cdef inline void put(Packed *packed, const void *what, size_t size) noexcept nogil:
+cdef inline void put(ByteBuffer *packed, const void *source, size_t size) noexcept nogil:
     if size:
-        memcpy(packed.base + packed.size, what, size)
+        memcpy(packed.base + packed.size, source, size)
         packed.size += size
 
-cdef inline void put32(Packed *packed, uint32_t value) noexcept nogil:
+cdef inline void put32(ByteBuffer *packed, uint32_t value) noexcept nogil:
     memcpy(packed.base + packed.size, &value, 4)
     packed.size += 4
 
@@ -41,8 +41,8 @@ cdef inline uint32_t get32(const unsigned char *at) noexcept nogil:
     memcpy(&value, at, 4)
     return value
 
-cdef inline void release(Packed *packed) noexcept nogil:
+cdef inline void release(ByteBuffer *packed) noexcept nogil:
     free(packed.base)
     packed.base = NULL
     packed.size = 0
-    packed.room = 0
+    packed.capacity = 0

@@ -16,35 +16,35 @@ cdef enum RecordFlag:
     RO_REVOKE_COMPLETE = 0x08000000
     RO_FLAGS = 0x0F000000
 
-cdef struct Storing:
+cdef struct StoreDecision:
     # False: delete the record instead.
     cbool is_kept
-    cbool is_new
+    cbool increments_rsn
     # The record is empty, and goes into the delete queue.
-    cbool is_for_vacuum
+    cbool needs_vacuum
 
 
-cdef inline Storing storing(uint32_t flags, uint32_t dmaster, uint32_t lmaster, uint32_t pnn,
-                            cbool is_empty) noexcept nogil:
-    # Empty records would pile up. They are kept only on their lmaster, on their dmaster, or once they have had
-    # data, because another node may still have an old copy. The lmaster deletes an empty record that vacuuming
+cdef inline StoreDecision decide_store(uint32_t flags, uint32_t dmaster, uint32_t lmaster, uint32_t pnn,
+                                       cbool is_empty) noexcept nogil:
+    # Empty records would pile up. They are kept only on their lmaster and dmaster, or once they have had
+    # data, since another node may still have an old copy. The lmaster deletes an empty record that vacuuming
     # has migrated back to it. `lmaster` is used only if the record is empty.
-    cdef Storing how
-    how.is_kept = True
-    how.is_new = how.is_for_vacuum = False
+    cdef StoreDecision decision
+    decision.is_kept = True
+    decision.increments_rsn = decision.needs_vacuum = False
     if flags & RO_FLAGS:
-        return how
+        return decision
     if is_empty:
         if flags & AUTOMATIC:
-            how.is_for_vacuum = True
+            decision.needs_vacuum = True
         elif flags & MIGRATED_WITH_DATA:
             pass
         elif lmaster == pnn:
-            how.is_kept = not (flags & VACUUM_MIGRATED and dmaster == pnn)
+            decision.is_kept = not (flags & VACUUM_MIGRATED and dmaster == pnn)
         else:
-            how.is_kept = dmaster == pnn
-    if how.is_kept and dmaster == pnn:
-        how.is_new = True
+            decision.is_kept = dmaster == pnn
+    if decision.is_kept and dmaster == pnn:
+        decision.increments_rsn = True
         if is_empty:
-            how.is_for_vacuum = True
-    return how
+            decision.needs_vacuum = True
+    return decision

@@ -16,7 +16,7 @@ cdef class Tdb:
     cdef object __weakref__
 
     cdef tdb_context *handle(self) except NULL
-    cdef object failure(self, str verb)
-    cdef str complaint(self)
+    cdef object make_error(self, str verb)
+    cdef str log_text(self)
     cdef int run(self, Operation operation, str verb, bint frozen=*) except -1
     cdef void unlock_everything(self)

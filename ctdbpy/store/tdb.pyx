@@ -21,7 +21,7 @@ from libc.string cimport memcpy
 from ctdbpy.store cimport libtdb
 from ctdbpy.store.tdb_log cimport clear_errno, ctdbpy_log, ctdbpy_log_message
 from ctdbpy.store.libtdb cimport TDB_DATA, TDB_ERROR, tdb_context
-from ctdbpy.store.packed cimport Packed, get32, put, put32, release, reserve
+from ctdbpy.store.packed cimport ByteBuffer, get32, put, put32, release, reserve
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store.transactions import Transaction
@@ -55,10 +55,10 @@ cdef tuple _ERROR_NAMES = tuple(
 )
 
 
-cdef inline TDB_DATA _data(bytes what) noexcept:
+cdef inline TDB_DATA _data(bytes source) noexcept:
     cdef TDB_DATA data
-    data.dptr = <unsigned char *>PyBytes_AS_STRING(what)
-    data.dsize = PyBytes_GET_SIZE(what)
+    data.dptr = <unsigned char *>PyBytes_AS_STRING(source)
+    data.dsize = PyBytes_GET_SIZE(source)
     return data
 
 
@@ -94,7 +94,7 @@ cdef struct _Header:
     size_t size
 
 
-cdef int _take_header(TDB_DATA key, TDB_DATA data, void *private) noexcept nogil:
+cdef int _parse_header(TDB_DATA key, TDB_DATA data, void *private) noexcept nogil:
     cdef _Header *header = <_Header *>private
     header.size = data.dsize
     if data.dsize >= 24:
@@ -105,7 +105,7 @@ cdef int _take_header(TDB_DATA key, TDB_DATA data, void *private) noexcept nogil
 
 
 cdef int _pack_record(tdb_context *ctx, TDB_DATA key, TDB_DATA data, void *private) noexcept nogil:
-    cdef Packed *packed = <Packed *>private
+    cdef ByteBuffer *packed = <ByteBuffer *>private
     if not reserve(packed, 8 + key.dsize + data.dsize):
         return 1
     put32(packed, <uint32_t>key.dsize)
@@ -176,10 +176,10 @@ cdef class Tdb:
             self.ctx = libtdb.tdb_open_ex(c_name, hash_size, flags, open_flags, mode, &logging, NULL)
             failed = errno
         if self.ctx == NULL:
-            complaint = self.complaint()
+            log_text = self.log_text()
             reason = _errno_text(failed) if failed else "not a valid TDB file"
             raise OpenError(
-                f"cannot open {self.path!r}: {reason}{'; libtdb: ' + complaint if complaint else ''}", failed
+                f"cannot open {self.path!r}: {reason}{'; libtdb: ' + log_text if log_text else ''}", failed
             )
         status = os.fstat(libtdb.tdb_fd(self.ctx))
         self.identity = (status.st_dev, status.st_ino)
@@ -196,9 +196,12 @@ cdef class Tdb:
         cdef libtdb.tdb_logging_context logging
         logging.log_fn = ctdbpy_log_message
         logging.log_private = self.log
-        self.ctx = libtdb.tdb_open_ex(NULL, hash_size, _INTERNAL, os.O_RDWR | os.O_CREAT, 0o600, &logging, NULL)
+        self.ctx = libtdb.tdb_open_ex(NULL, hash_size, _INTERNAL, os.O_RDWR | os.O_CREAT, 0o600, &logging,
+                                      NULL)
         if self.ctx == NULL:
-            raise StoreError(f"cannot create a TDB in memory: {_errno_text(errno)}; libtdb: {self.complaint()}")
+            raise StoreError(
+                f"cannot create a TDB in memory: {_errno_text(errno)}; libtdb: {self.log_text()}"
+            )
         return self
 
     def close(self):
@@ -250,7 +253,7 @@ cdef class Tdb:
         if value.dptr == NULL:
             if libtdb.tdb_error(ctx) == libtdb.TDB_ERR_NOEXIST:
                 return None
-            raise self.failure(f"read record {key!r} of")
+            raise self.make_error(f"read record {key!r} of")
         try:
             return PyBytes_FromStringAndSize(<char *>value.dptr, value.dsize)
         finally:
@@ -264,9 +267,9 @@ cdef class Tdb:
         cdef int status
         header.size = 0
         with nogil:
-            status = libtdb.tdb_parse_record(ctx, k, _take_header, &header)
+            status = libtdb.tdb_parse_record(ctx, k, _parse_header, &header)
         if status != 0 and libtdb.tdb_error(ctx) != libtdb.TDB_ERR_NOEXIST:
-            raise self.failure(f"read record {key!r} of")
+            raise self.make_error(f"read record {key!r} of")
         if status != 0 or header.size < 24:
             return None
         return header.rsn, header.dmaster, header.flags, header.size - 24
@@ -280,7 +283,7 @@ cdef class Tdb:
         with nogil:
             status = libtdb.tdb_store(ctx, k, v, 0)
         if status != 0:
-            raise self.failure(f"store record {key!r} in")
+            raise self.make_error(f"store record {key!r} in")
 
     def delete(self, bytes key not None):
         """Delete a record; False when there was none. Raises StoreError."""
@@ -293,7 +296,7 @@ cdef class Tdb:
             return True
         if libtdb.tdb_error(ctx) == libtdb.TDB_ERR_NOEXIST:
             return False
-        raise self.failure(f"delete record {key!r} of")
+        raise self.make_error(f"delete record {key!r} of")
 
     def exists(self, bytes key not None):
         """True if there is a record under key."""
@@ -303,7 +306,7 @@ cdef class Tdb:
         with nogil:
             status = libtdb.tdb_exists(ctx, k)
         if status == 0 and libtdb.tdb_error(ctx) not in (libtdb.TDB_SUCCESS, libtdb.TDB_ERR_NOEXIST):
-            raise self.failure(f"look for record {key!r} in")
+            raise self.make_error(f"look for record {key!r} in")
         return status != 0
 
     def __contains__(self, key):
@@ -319,13 +322,13 @@ cdef class Tdb:
         """
         cdef tdb_context *ctx = self.handle()
         cdef uint32_t chains = libtdb.tdb_hash_size(ctx)
-        cdef Packed packed
+        cdef ByteBuffer packed
         cdef int status = 0
         cdef int count = 0
         cdef size_t at = 0
         cdef uint32_t key_size, value_size
         packed.base = NULL
-        packed.size = packed.room = 0
+        packed.size = packed.capacity = 0
         try:
             with nogil:
                 while cursor < chains and count < max_records:
@@ -335,7 +338,7 @@ cdef class Tdb:
                     count += status
                     cursor += 1
             if status < 0:
-                raise self.failure("traverse")
+                raise self.make_error("traverse")
             records = []
             while at < packed.size:
                 key_size = get32(packed.base + at)
@@ -369,7 +372,7 @@ cdef class Tdb:
             clear_errno()
             status = libtdb.tdb_chainlock(ctx, k)
         if status != 0:
-            raise self.failure(f"lock the chain of {key!r} in")
+            raise self.make_error(f"lock the chain of {key!r} in")
         self.locked_keys.append(key)
 
     def chainlock_nonblock(self, bytes key not None):
@@ -381,24 +384,24 @@ cdef class Tdb:
             return True
         if errno in _BUSY:
             return False
-        raise self.failure(f"lock the chain of {key!r} in")
+        raise self.make_error(f"lock the chain of {key!r} in")
 
     def chainunlock(self, bytes key not None):
         """Release the chain lock of key. Raises StoreError."""
         if libtdb.tdb_chainunlock(self.handle(), _data(key)) != 0:
-            raise self.failure(f"unlock the chain of {key!r} in")
+            raise self.make_error(f"unlock the chain of {key!r} in")
         if key in self.locked_keys:
             self.locked_keys.remove(key)
 
     def chainlock_mark(self, bytes key not None):
         """Behave as if this process had locked the chain: another process holds the lock on our behalf."""
         if libtdb.tdb_chainlock_mark(self.handle(), _data(key)) != 0:
-            raise self.failure(f"mark the chain of {key!r} as locked in")
+            raise self.make_error(f"mark the chain of {key!r} as locked in")
 
     def chainlock_unmark(self, bytes key not None):
         """End `chainlock_mark`, before the other process releases the lock."""
         if libtdb.tdb_chainlock_unmark(self.handle(), _data(key)) != 0:
-            raise self.failure(f"unmark the chain of {key!r} in")
+            raise self.make_error(f"unmark the chain of {key!r} in")
 
     def lockall(self):
         """Lock every chain, waiting as long as it takes. Raises StoreError."""
@@ -414,7 +417,7 @@ cdef class Tdb:
             return True
         if errno in _BUSY:
             return False
-        raise self.failure("lock all chains of")
+        raise self.make_error("lock all chains of")
 
     def unlockall(self):
         """Release `lockall`. Raises StoreError."""
@@ -504,7 +507,7 @@ cdef class Tdb:
             clear_errno()
             size = libtdb.tdb_freelist_size(ctx)
         if size < 0:
-            raise self.failure("read the free list of")
+            raise self.make_error("read the free list of")
         return size
 
     # -- the whole file --------------------------------------------------------------------
@@ -541,7 +544,7 @@ cdef class Tdb:
             if frozen:
                 libtdb.tdb_remove_flags(ctx, _NOLOCK)
         if status != 0:
-            raise self.failure(verb)
+            raise self.make_error(verb)
         return 0
 
     cdef void unlock_everything(self):
@@ -554,22 +557,22 @@ cdef class Tdb:
             libtdb.tdb_unlockall(self.ctx)
             self.lockalls -= 1
 
-    cdef str complaint(self):
+    cdef str log_text(self):
         cdef ctdbpy_log *log = <ctdbpy_log *>self.log
         text = log.text[: log.used].decode("utf-8", "replace")
         log.used = 0
         return "; ".join(line.strip() for line in text.splitlines() if line.strip())
 
-    cdef object failure(self, str verb):
+    cdef object make_error(self, str verb):
         cdef int number = errno
         cdef TDB_ERROR code = libtdb.tdb_error(self.ctx)
         name = _ERROR_NAMES[<int>code] if 0 <= <int>code < len(_ERROR_NAMES) else f"error {<int>code}"
         reason = f"{name} ({libtdb.tdb_errorstr(self.ctx).decode('utf-8', 'replace')})"
         if number:
             reason += f", {_errno_text(number)}"
-        complaint = self.complaint()
-        if complaint:
-            reason += f"; libtdb: {complaint}"
+        log_text = self.log_text()
+        if log_text:
+            reason += f"; libtdb: {log_text}"
         return StoreError(f"cannot {verb} {self.path or 'a TDB in memory'!r}: {reason}")
 
 

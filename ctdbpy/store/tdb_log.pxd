@@ -25,7 +25,8 @@ cdef extern from *:
     };
 
     // Collects libtdb's errors and warnings. The first message is the most specific.
-    static void ctdbpy_log_message(struct tdb_context *tdb, enum tdb_debug_level level, const char *format, ...)
+    static void ctdbpy_log_message(struct tdb_context *tdb, enum tdb_debug_level level,
+                                   const char *format, ...)
     {
         struct ctdbpy_log *log = (struct ctdbpy_log *)tdb_get_logging_private(tdb);
         if (log == NULL || level > TDB_DEBUG_WARNING || log->used + 1 >= sizeof(log->text))

@@ -22,9 +22,9 @@ cdef extern from "<sched.h>" nogil:
 cdef enum:
     WINDOW_US = 20000
     # Batching starts at this many events per second.
-    DENSE = 1000
+    BATCH_RATE_MIN = 1000
     # Each drop in the rate doubles the backoff, up to this limit. Each good window halves it.
-    REST_MAX_US = 2000000
+    BACKOFF_MAX_US = 2000000
 
 
 cdef class Batching:
@@ -48,22 +48,22 @@ cdef class Batching:
         rate = self.events * 1000000 // (now_us - self.window_us)
         self.window_us, self.events = now_us, 0
         if not self.is_wanted:
-            self.is_wanted = rate >= DENSE and now_us >= self.rests_until_us
+            self.is_wanted = rate >= BATCH_RATE_MIN and now_us >= self.backoff_until_us
             self.rate_before = rate
         elif 2 * rate >= self.rate_before:
-            self.rest_us //= 2
+            self.backoff_us //= 2
         else:
             self.is_wanted = False
-            self.rest_us = min(2 * self.rest_us + WINDOW_US, <uint64_t>REST_MAX_US)
-            self.rests_until_us = now_us + self.rest_us
+            self.backoff_us = min(2 * self.backoff_us + WINDOW_US, <uint64_t>BACKOFF_MAX_US)
+            self.backoff_until_us = now_us + self.backoff_us
 
     cdef void apply(self, cbool batches) noexcept nogil:
         """Set the policy. Disable batching before starting a child, which would inherit it."""
-        cdef sched_param none
-        if batches == self.is_set or self.policy < 0:
+        cdef sched_param param
+        if batches == self.is_enabled or self.policy < 0:
             return
-        none.sched_priority = 0
-        if sched_setscheduler(0, self.policy | SCHED_BATCH if batches else self.policy, &none) == 0:
-            self.is_set = batches
+        param.sched_priority = 0
+        if sched_setscheduler(0, self.policy | SCHED_BATCH if batches else self.policy, &param) == 0:
+            self.is_enabled = batches
         else:
             self.policy = -1

@@ -27,8 +27,8 @@ from ctdbpy.net.kernel cimport (
 )
 from ctdbpy.net.lease_page cimport LeasePage, load_lease, store_progress
 from ctdbpy.net.links.tls cimport (
-    TLS_CLOSED, TLS_NEEDS_MORE, Tls, TlsConnection, tls_close, tls_free, tls_give, tls_open, tls_seal, tls_sent,
-    tls_unsent,
+    TLS_CLOSED, TLS_NEEDS_MORE, Tls, TlsConnection, tls_close, tls_free, tls_feed, tls_decrypt, tls_encrypt,
+    tls_sent, tls_unsent,
 )
 from ctdbpy.engine.connections cimport UPCALL_LEASE_LOST
 from ctdbpy.engine.engine cimport Engine
@@ -50,16 +50,16 @@ cdef enum:
     BEHIND_AT = 8 << 20
     # Producers resume at this level, before the buffer is empty.
     DRAINED_AT = 4 << 20
-    EVENTS_A_TURN = 128
+    EVENTS_PER_TURN = 128
     READ_BYTES = 65536
-    READS_A_TURN = 4
+    READS_PER_TURN = 4
     # The largest record of TLS, and how many bytes are encrypted before they are sent.
     RECORD_BYTES = 16384
-    SEAL_BYTES = 131072
+    ENCRYPT_BYTES = 131072
     # A peek that returns this much indicates bulk data, which is read normally.
     PEEK_BYTES = 4096
     # After this many consecutive turns with a single event, assume that traffic is not batched.
-    LONELY_TURNS = 8
+    SINGLE_EVENT_TURNS = 8
     # After this many, assume that the sender waits for each reply (see `read`, and docs/decisions/012).
     # Independent clients seldom produce such a run, and gain nothing from a peek.
     PEEK_TURNS = 64
@@ -73,7 +73,7 @@ cdef enum:
     # An idle loop still turns this often, to show the guard that the daemon is alive.
     PROGRESS_US = 200000
     # If spinning has not paid off, skip it for this many waits.
-    SPIN_REST = 1000
+    SPIN_BACKOFF = 1000
     # Waits of at least this length use the timerfd, which can stay armed for thousands of waits. With an
     # epoll timeout, the kernel would reprogram its timer before and after each sleep.
     TIMER_FROM_US = 1000
@@ -97,7 +97,7 @@ cdef class Poller:
     cdef int inner_fd
     cdef int timer_fd
     # When the timer will fire; 0 after it has fired.
-    cdef uint64_t rings_us
+    cdef uint64_t timer_due_us
     cdef cbool inner_ready
     cdef cbool interrupted
     cdef uint64_t last_traffic_us
@@ -106,25 +106,25 @@ cdef class Poller:
     cdef LeasePage *page
     cdef object page_owner
     # Until the guard has written the first lease, it is assumed to last until `grace_until_us`.
-    cdef cbool wants_lease
-    cdef int64_t granted_us
+    cdef cbool needs_lease
+    cdef int64_t grace_until_us
     cdef uint32_t spin_us
     cdef int spin_score
-    cdef int spin_rest
+    cdef int spin_backoff
     cdef vector[int] behind
     # Consecutive turns with one readable connection and no bulk data; counts up to PEEK_TURNS.
-    cdef int lonely_turns
+    cdef int single_event_turns
     # A connection with data that was peeked at and handled in this turn, and how many bytes of it still have
     # to be removed from the kernel's buffer.
     cdef Conn *peeked
     cdef size_t peeked_bytes
-    cdef char taken[PEEK_BYTES]
+    cdef char discard_buffer[PEEK_BYTES]
     # By slot: the link's TLS state, or NULL. May be shorter than the table of slots.
-    cdef vector[Tls *] secure
-    cdef char sealed[READ_BYTES]
+    cdef vector[Tls *] tls_by_slot
+    cdef char ciphertext[READ_BYTES]
     # Slots of links to close as soon as their buffers are flushed.
     cdef vector[int] finishing
-    cdef epoll_event events[EVENTS_A_TURN]
+    cdef epoll_event events[EVENTS_PER_TURN]
 
     def __init__(self, Engine engine):
         self.engine = engine
@@ -132,8 +132,8 @@ cdef class Poller:
         self.inner_fd = -1
         self.timer_fd = -1
         self.peeked = NULL
-        self.lonely_turns = 0
-        self.rings_us = 0
+        self.single_event_turns = 0
+        self.timer_due_us = 0
         self.spin_us = 0
         self.epfd = epoll_create1(EPOLL_CLOEXEC)
         if self.epfd < 0:
@@ -152,7 +152,7 @@ cdef class Poller:
         for i in range(self.engine.slots.size()):
             conn = self.engine.slots[i]
             if conn.kind != CONN_FREE and conn.fd >= 0:
-                self.drop(conn)
+                self.close_socket(conn)
         if self.timer_fd >= 0:
             close(self.timer_fd)
             self.timer_fd = -1
@@ -160,7 +160,7 @@ cdef class Poller:
             close(self.epfd)
             self.epfd = -1
 
-    def nest(self, int fd):
+    def add_inner_epoll(self, int fd):
         """Also wait for `fd`, asyncio's own epoll descriptor."""
         self.inner_fd = fd
         self.watch(fd, INNER, EPOLLIN)
@@ -171,7 +171,7 @@ cdef class Poller:
             return
         self.spin_us = spin_us
         self.spin_score = 0
-        self.spin_rest = 0
+        self.spin_backoff = 0
 
     @property
     def turns(self):
@@ -186,11 +186,11 @@ cdef class Poller:
         self.page_owner = page
         self.page = <LeasePage *>&view[0]
 
-    def want_lease(self, bint wanted, int64_t grace_us):
+    def require_lease(self, bint wanted, int64_t grace_us):
         """Set whether a lease is needed to serve. The guard has `grace_us` from now to write the first."""
-        if wanted and not self.wants_lease:
-            self.granted_us = <int64_t>clock_us() + grace_us
-        self.wants_lease = wanted
+        if wanted and not self.needs_lease:
+            self.grace_until_us = <int64_t>clock_us() + grace_us
+        self.needs_lease = wanted
 
     @property
     def has_lease(self):
@@ -212,9 +212,9 @@ cdef class Poller:
         self.engine.add_link(link_id, pnn, outgoing, fd)
         conn = self.engine.link(link_id)
         if tls is not None:
-            while self.secure.size() <= <size_t>conn.slot:
-                self.secure.push_back(NULL)
-            self.secure[conn.slot] = tls.take()
+            while self.tls_by_slot.size() <= <size_t>conn.slot:
+                self.tls_by_slot.push_back(NULL)
+            self.tls_by_slot[conn.slot] = tls.detach()
         self.watch_conn(conn)
 
     def finish_link(self, uint32_t link_id):
@@ -230,12 +230,12 @@ cdef class Poller:
 
     def backlog(self, uint32_t client_id, int pnn):
         """Bytes that wait for a client, or for node `pnn` unless that is negative; 0 if it is gone."""
-        cdef Conn *conn = self.reader(client_id, pnn)
+        cdef Conn *conn = self.find_receiver(client_id, pnn)
         return conn.out.size() if conn != NULL and not conn.closing else 0
 
     def await_drained(self, uint32_t client_id, int pnn):
         """Request the upcall DRAINED for when this client's or node's backlog is small, or it is gone."""
-        cdef Conn *conn = self.reader(client_id, pnn)
+        cdef Conn *conn = self.find_receiver(client_id, pnn)
         if conn == NULL:
             self.engine.upcall(UPCALL_DRAINED, client_id, 0, NULL, 0)
         elif not self.is_behind(conn):
@@ -248,7 +248,7 @@ cdef class Poller:
                 return True
         return False
 
-    cdef Conn *reader(self, uint32_t client_id, int pnn) noexcept:
+    cdef Conn *find_receiver(self, uint32_t client_id, int pnn) noexcept:
         if pnn < 0:
             return self.engine.client(client_id)
         if <size_t>pnn >= self.engine.links_out.size() or self.engine.links_out[pnn] < 0:
@@ -260,7 +260,7 @@ cdef class Poller:
             self.watch(conn.fd, <uint64_t>conn.slot, EPOLLIN)
         except HostError:
             # Without epoll, nothing that it sends would be noticed. The next turn closes the descriptor.
-            self.engine.end(conn, b"it cannot be watched")
+            self.engine.close_conn(conn, b"it cannot be watched")
             raise
 
     cdef watch(self, int fd, uint64_t data, uint32_t mask):
@@ -287,7 +287,7 @@ cdef class Poller:
         cdef uint64_t deadline_us = 0, due_us
         cdef int64_t left_us
         cdef int n
-        cdef cbool asked_once = False
+        cdef cbool has_polled = False
         self.inner_ready = False
         self.begin_turn()
         if timeout_us >= 0:
@@ -297,17 +297,18 @@ cdef class Poller:
             self.flush()
             if not self.engine.upcalls.empty() or self.inner_ready:
                 # Also report the descriptors of asyncio that are ready now, together with the upcalls.
-                if not asked_once:
-                    n = epoll_wait(self.epfd, self.events, EVENTS_A_TURN, 0)
-                    self.handle(n)
+                if not has_polled:
+                    n = epoll_wait(self.epfd, self.events, EVENTS_PER_TURN, 0)
+                    self.handle_events(n)
                     self.engine.advance()
                     self.flush()
                 return
             left_us = -1
             if timeout_us >= 0:
-                left_us = <int64_t>(deadline_us - self.engine.now_us) if deadline_us > self.engine.now_us else 0
+                left_us = <int64_t>(deadline_us - self.engine.now_us) \
+                        if deadline_us > self.engine.now_us else 0
             due_us = self.engine.next_due_us()
-            if not self.engine.to_self.empty():
+            if not self.engine.loopback.empty():
                 left_us = 0
             elif due_us != 0:
                 if due_us <= self.engine.now_us:
@@ -317,11 +318,11 @@ cdef class Poller:
             if self.page != NULL:
                 left_us = self.until_lease_ends(left_us)
             n = self.poll(left_us)
-            asked_once = True
+            has_polled = True
             self.begin_turn()
             if n < 0:
                 return
-            self.handle(n)
+            self.handle_events(n)
             # Return in time even while packets keep coming: asyncio's timers must not wait for a pause.
             if timeout_us >= 0 and self.engine.now_us >= deadline_us:
                 self.engine.advance()
@@ -338,9 +339,9 @@ cdef class Poller:
         self.progress += 1
         if self.page == NULL:
             return
-        self.engine.expired = self.has_expired(<int64_t>self.engine.now_us)
-        if self.engine.expired and not self.engine.withheld:
-            self.engine.withheld = True
+        self.engine.lease_expired = self.has_expired(<int64_t>self.engine.now_us)
+        if self.engine.lease_expired and not self.engine.suspended:
+            self.engine.suspended = True
             self.engine.upcall(UPCALL_LEASE_LOST, 0, 0, NULL, 0)
         store_progress(self.page, self.progress)
 
@@ -350,8 +351,8 @@ cdef class Poller:
 
     cdef int64_t lease_end_us(self) noexcept nogil:
         cdef int64_t until_us = load_lease(self.page)
-        if until_us == 0 and self.wants_lease:
-            until_us = self.granted_us
+        if until_us == 0 and self.needs_lease:
+            until_us = self.grace_until_us
         return until_us
 
     cdef int64_t until_lease_ends(self, int64_t left_us) noexcept nogil:
@@ -368,10 +369,11 @@ cdef class Poller:
         cdef uint64_t start_us = self.engine.now_us
         cdef int n
         # While events come in batches, a spin would only split them up.
-        cdef cbool spins = self.spin_us and (self.lonely_turns >= LONELY_TURNS or not self.batching.is_set)
+        cdef cbool spins = self.spin_us \
+                and (self.single_event_turns >= SINGLE_EVENT_TURNS or not self.batching.is_enabled)
         if spins and timeout_us != 0 and start_us < self.last_traffic_us + SPIN_IDLE_US:
-            if self.spin_rest > 0:
-                self.spin_rest -= 1
+            if self.spin_backoff > 0:
+                self.spin_backoff -= 1
             else:
                 n = self.spin(start_us, timeout_us)
                 if n != 0:
@@ -382,71 +384,72 @@ cdef class Poller:
                     timeout_us = max(timeout_us - <int64_t>start_us, 0)
         if timeout_us != 0:
             self.batching.apply(self.batching.is_wanted)
-        if timeout_us < 0 or (timeout_us >= TIMER_FROM_US and self.ring_at(start_us + <uint64_t>timeout_us)):
-            n = epoll_wait(self.epfd, self.events, EVENTS_A_TURN, -1)
+        if timeout_us < 0 \
+                or (timeout_us >= TIMER_FROM_US and self.arm_timer(start_us + <uint64_t>timeout_us)):
+            n = epoll_wait(self.epfd, self.events, EVENTS_PER_TURN, -1)
         elif timeout_us == 0:
-            n = epoll_wait(self.epfd, self.events, EVENTS_A_TURN, 0)
+            n = epoll_wait(self.epfd, self.events, EVENTS_PER_TURN, 0)
         else:
             ts.tv_sec = timeout_us // 1000000
             ts.tv_nsec = (timeout_us % 1000000) * 1000
-            n = epoll_pwait2(self.epfd, self.events, EVENTS_A_TURN, &ts, NULL)
+            n = epoll_pwait2(self.epfd, self.events, EVENTS_PER_TURN, &ts, NULL)
             if n < 0 and errno == ENOSYS:
-                n = epoll_wait(self.epfd, self.events, EVENTS_A_TURN, <int>((timeout_us + 999) // 1000))
+                n = epoll_wait(self.epfd, self.events, EVENTS_PER_TURN, <int>((timeout_us + 999) // 1000))
         return n
 
-    cdef cbool ring_at(self, uint64_t due_us) noexcept nogil:
+    cdef cbool arm_timer(self, uint64_t due_us) noexcept nogil:
         """Arm the timer for `due_us`. If it is armed for an earlier time, call again after it fires."""
         cdef itimerspec when
-        if self.rings_us != 0 and self.rings_us <= due_us:
+        if self.timer_due_us != 0 and self.timer_due_us <= due_us:
             return True
         when.it_interval.tv_sec = when.it_interval.tv_nsec = 0
         when.it_value.tv_sec = due_us // 1000000
         when.it_value.tv_nsec = (due_us % 1000000) * 1000
         if timerfd_settime(self.timer_fd, TFD_TIMER_ABSTIME, &when, NULL) != 0:
             return False
-        self.rings_us = due_us
+        self.timer_due_us = due_us
         return True
 
     cdef int spin(self, uint64_t start_us, int64_t timeout_us) noexcept nogil:
         """Poll without sleeping. Returns 0 if no event came, or if another process needs the CPU."""
-        cdef uint64_t at_us, looked_us = start_us, until_us = start_us + self.spin_us
+        cdef uint64_t at_us, checked_us = start_us, until_us = start_us + self.spin_us
         cdef int n
         if timeout_us > 0 and start_us + <uint64_t>timeout_us < until_us:
             until_us = start_us + <uint64_t>timeout_us
         while True:
-            n = epoll_wait(self.epfd, self.events, EVENTS_A_TURN, 0)
+            n = epoll_wait(self.epfd, self.events, EVENTS_PER_TURN, 0)
             if n != 0:
                 self.spin_score = min(self.spin_score + 4, 16)
                 return n
             sched_yield()
             at_us = clock_us()
-            if at_us - looked_us > YIELD_US:
+            if at_us - checked_us > YIELD_US:
                 self.spin_score -= 16
                 break
             if at_us >= until_us:
                 self.spin_score -= 1
                 break
-            looked_us = at_us
+            checked_us = at_us
         if self.spin_score <= -64:
             self.spin_score = 0
-            self.spin_rest = SPIN_REST
+            self.spin_backoff = SPIN_BACKOFF
         return 0
 
-    cdef void handle(self, int n) noexcept nogil:
+    cdef void handle_events(self, int n) noexcept nogil:
         cdef int i
         cdef Conn *conn
         cdef uint32_t mask
         self.batching.count(max(n, 0), self.engine.now_us)
         if n > 1:
-            self.lonely_turns = 0
-        elif n == 1 and self.lonely_turns < PEEK_TURNS:
-            self.lonely_turns += 1
+            self.single_event_turns = 0
+        elif n == 1 and self.single_event_turns < PEEK_TURNS:
+            self.single_event_turns += 1
         for i in range(n):
             if self.events[i].data.u64 == INNER:
                 self.inner_ready = True
                 continue
             if self.events[i].data.u64 == TIMER:
-                self.rings_us = 0
+                self.timer_due_us = 0
                 continue
             conn = self.engine.slots[self.events[i].data.u64]
             mask = self.events[i].events
@@ -459,7 +462,7 @@ cdef class Poller:
                 self.read(conn)
 
     cdef Tls *tls_of(self, Conn *conn) noexcept nogil:
-        return self.secure[conn.slot] if <size_t>conn.slot < self.secure.size() else NULL
+        return self.tls_by_slot[conn.slot] if <size_t>conn.slot < self.tls_by_slot.size() else NULL
 
     cdef void read(self, Conn *conn) noexcept nogil:
         """Handle what a connection has sent.
@@ -470,78 +473,83 @@ cdef class Poller:
         """
         cdef int i
         cdef ssize_t got
-        cdef cbool peeks = self.lonely_turns == PEEK_TURNS and conn.kind == CONN_LINK_IN
+        cdef cbool peeks = self.single_event_turns == PEEK_TURNS and conn.kind == CONN_LINK_IN
         cdef Tls *tls = self.tls_of(conn)
-        cdef char *room
+        cdef char *buffer
         cdef int off = 0
         if conn.kind == CONN_LINK_IN and self.progress % SLOW_ACK_TURNS == 0:
             setsockopt(conn.fd, SOL_TCP, TCP_QUICKACK, &off, sizeof(off))
-        for i in range(READS_A_TURN):
-            room = conn.inbound.reserve(READ_BYTES) if tls == NULL else self.sealed
-            if room == NULL:
-                self.engine.end(conn, b"out of memory for its receive buffer")
+        for i in range(READS_PER_TURN):
+            buffer = conn.inbound.reserve(READ_BYTES) if tls == NULL else self.ciphertext
+            if buffer == NULL:
+                self.engine.close_conn(conn, b"out of memory for its receive buffer")
                 return
             if peeks:
-                got = recv(conn.fd, room, PEEK_BYTES, MSG_DONTWAIT | MSG_PEEK)
+                got = recv(conn.fd, buffer, PEEK_BYTES, MSG_DONTWAIT | MSG_PEEK)
             else:
-                got = recv(conn.fd, room, READ_BYTES, MSG_DONTWAIT)
+                got = recv(conn.fd, buffer, READ_BYTES, MSG_DONTWAIT)
             if got < 0:
                 if errno != EAGAIN and errno != EINTR:
-                    self.engine.end(conn, strerror(errno))
+                    self.engine.close_conn(conn, strerror(errno))
                 return
             if got == 0:
                 # EOF without close_notify may have truncated the last packets, so the link must not switch to
                 # a replacement connection.
-                self.engine.end(conn, b"closed by the other side" if tls == NULL else b"unexpected EOF (daemon killed?)")
+                self.engine.close_conn(conn,
+                                       b"closed by the other side"
+                                       if tls == NULL else b"unexpected EOF (daemon killed?)")
                 return
             if conn.kind == CONN_LINK_OUT and tls == NULL:
-                self.engine.end(conn, b"data on the outgoing side of a link")
+                self.engine.close_conn(conn, b"data on the outgoing side of a link")
                 return
             if peeks:
                 peeks = False
                 if got == PEEK_BYTES:
-                    self.lonely_turns = 0
+                    self.single_event_turns = 0
                     continue
                 self.peeked = conn
                 self.peeked_bytes = <size_t>got
             if tls == NULL:
-                self.engine.received(conn, <size_t>got)
+                self.engine.handle_received(conn, <size_t>got)
             else:
-                self.unseal(conn, tls, <size_t>got)
+                self.decrypt(conn, tls, <size_t>got)
             # Controls are slow in Python, so stop after one read that contains any.
             if conn.closing or got < READ_BYTES or not self.engine.upcalls.empty():
                 return
 
-    cdef void unseal(self, Conn *conn, Tls *tls, size_t n) noexcept nogil:
+    cdef void decrypt(self, Conn *conn, Tls *tls, size_t n) noexcept nogil:
         """Decrypt n received bytes, and handle all complete packets in them."""
         cdef ssize_t got
-        cdef char *room
-        tls_give(tls, self.sealed, n)
+        cdef char *buffer
+        tls_feed(tls, self.ciphertext, n)
         while True:
-            room = conn.inbound.reserve(RECORD_BYTES)
-            if room == NULL:
-                self.engine.end(conn, b"out of memory for its receive buffer")
+            buffer = conn.inbound.reserve(RECORD_BYTES)
+            if buffer == NULL:
+                self.engine.close_conn(conn, b"out of memory for its receive buffer")
                 return
-            got = tls_open(tls, room, RECORD_BYTES)
+            got = tls_decrypt(tls, buffer, RECORD_BYTES)
             if got <= 0:
                 break
             conn.inbound.end += <size_t>got
         if conn.inbound.size() > 0 and conn.kind == CONN_LINK_OUT:
-            self.engine.end(conn, b"data on the outgoing side of a link")
+            self.engine.close_conn(conn, b"data on the outgoing side of a link")
             return
-        self.engine.received(conn, 0)
+        self.engine.handle_received(conn, 0)
         if got != TLS_NEEDS_MORE:
-            self.engine.end(conn, b"closed by the other side" if got == TLS_CLOSED else b"TLS record failed authentication")
-        elif tls_unsent(tls, &room) and not conn.dirty:
+            self.engine.close_conn(conn,
+                                   b"closed by the other side"
+                                   if got == TLS_CLOSED else b"TLS record failed authentication")
+        elif tls_unsent(tls, &buffer) and not conn.dirty:
             # Send the response to the peer's key update.
             conn.dirty = True
             self.engine.dirty.push_back(conn.slot)
 
-    cdef void take_peeked(self) noexcept nogil:
+    cdef void consume_peeked(self) noexcept nogil:
         """Remove data from the kernel's buffer that was peeked at and has been handled."""
-        if recv(self.peeked.fd, self.taken, self.peeked_bytes, MSG_DONTWAIT) != <ssize_t>self.peeked_bytes:
+        if recv(self.peeked.fd, self.discard_buffer, self.peeked_bytes,
+                MSG_DONTWAIT) != <ssize_t>self.peeked_bytes:
             # Otherwise the same data would be handled again.
-            self.engine.end(self.peeked, b"cannot consume peeked data")
+            self.engine.close_conn(self.peeked, b"cannot consume peeked data")
         self.peeked = NULL
 
     cdef void write(self, Conn *conn) noexcept nogil:
@@ -549,48 +557,48 @@ cdef class Poller:
         cdef Tls *tls = self.tls_of(conn)
         cdef char *data
         cdef size_t n
-        cdef ssize_t put = 0
+        cdef ssize_t written = 0
         cdef epoll_event event
-        while put >= 0:
+        while written >= 0:
             if tls == NULL:
                 data = conn.out.data()
                 n = conn.out.size()
             else:
                 n = tls_unsent(tls, &data)
                 if n == 0 and conn.out.size() > 0:
-                    n = min(conn.out.size(), <size_t>SEAL_BYTES)
-                    if not tls_seal(tls, conn.out.data(), n):
-                        self.engine.end(conn, b"TLS encryption failed")
+                    n = min(conn.out.size(), <size_t>ENCRYPT_BYTES)
+                    if not tls_encrypt(tls, conn.out.data(), n):
+                        self.engine.close_conn(conn, b"TLS encryption failed")
                         return
                     conn.out.consume(n)
                     n = tls_unsent(tls, &data)
             if n == 0:
                 break
-            put = self.offer(conn, data, n)
+            written = self.try_send(conn, data, n)
             if conn.closing:
                 return
-            if put > 0 and tls == NULL:
-                conn.out.consume(<size_t>put)
-            elif put > 0:
-                tls_sent(tls, <size_t>put)
-        if (put < 0) != conn.blocked:
-            conn.blocked = put < 0
+            if written > 0 and tls == NULL:
+                conn.out.consume(<size_t>written)
+            elif written > 0:
+                tls_sent(tls, <size_t>written)
+        if (written < 0) != conn.blocked:
+            conn.blocked = written < 0
             event.events = EPOLLIN | EPOLLOUT if conn.blocked else EPOLLIN
             event.data.u64 = <uint64_t>conn.slot
             epoll_ctl(self.epfd, EPOLL_CTL_MOD, conn.fd, &event)
 
-    cdef ssize_t offer(self, Conn *conn, const char *data, size_t n) noexcept nogil:
+    cdef ssize_t try_send(self, Conn *conn, const char *data, size_t n) noexcept nogil:
         """Send without blocking. Returns the number of bytes sent, or -1."""
-        cdef ssize_t put
+        cdef ssize_t written
         while True:
-            put = send(conn.fd, data, n, MSG_DONTWAIT | MSG_NOSIGNAL)
-            if put >= 0 or errno != EINTR:
+            written = send(conn.fd, data, n, MSG_DONTWAIT | MSG_NOSIGNAL)
+            if written >= 0 or errno != EINTR:
                 break
-        if put < 0 and errno != EAGAIN:
-            self.engine.end(conn, strerror(errno))
-        return put
+        if written < 0 and errno != EAGAIN:
+            self.engine.close_conn(conn, strerror(errno))
+        return written
 
-    cdef void drop(self, Conn *conn) noexcept nogil:
+    cdef void close_socket(self, Conn *conn) noexcept nogil:
         """Close a connection's descriptor. With TLS, send close_notify first, unless data is unsent."""
         cdef Tls *tls = self.tls_of(conn)
         cdef char *data
@@ -601,7 +609,7 @@ cdef class Poller:
                 n = tls_unsent(tls, &data)
                 send(conn.fd, data, n, MSG_DONTWAIT | MSG_NOSIGNAL)
             tls_free(tls)
-            self.secure[conn.slot] = NULL
+            self.tls_by_slot[conn.slot] = NULL
         close(conn.fd)
         conn.fd = -1
 
@@ -619,21 +627,21 @@ cdef class Poller:
                 self.engine.upcall(UPCALL_BEHIND, conn.id, 0, NULL, 0)
         self.engine.dirty.clear()
         if self.peeked != NULL:
-            self.take_peeked()
+            self.consume_peeked()
         if self.behind.size():
-            self.look_behind()
+            self.check_drained()
         if self.finishing.size():
-            self.look_at_finishing()
-        if self.engine.ended.size() == 0:
+            self.close_finished()
+        if self.engine.closed_slots.size() == 0:
             return
-        for i in range(self.engine.ended.size()):
-            conn = self.engine.slots[self.engine.ended[i]]
+        for i in range(self.engine.closed_slots.size()):
+            conn = self.engine.slots[self.engine.closed_slots[i]]
             if conn.fd >= 0:
                 epoll_ctl(self.epfd, EPOLL_CTL_DEL, conn.fd, NULL)
-                self.drop(conn)
-        self.engine.release()
+                self.close_socket(conn)
+        self.engine.free_closed()
 
-    cdef void look_at_finishing(self) noexcept nogil:
+    cdef void close_finished(self) noexcept nogil:
         """Close finishing links that are flushed. Must run before their slots can be freed and reused."""
         cdef size_t i = 0
         cdef Conn *conn
@@ -646,14 +654,14 @@ cdef class Poller:
                 tls_close(tls)
                 self.write(conn)
             if conn.out.size() == 0 and (tls == NULL or tls_unsent(tls, &data) == 0):
-                self.engine.end(conn, b"replaced by a new connection")
+                self.engine.close_conn(conn, b"replaced by a new connection")
             if conn.closing or conn.kind == CONN_FREE:
                 self.finishing[i] = self.finishing.back()
                 self.finishing.pop_back()
             else:
                 i += 1
 
-    cdef void look_behind(self) noexcept nogil:
+    cdef void check_drained(self) noexcept nogil:
         """Make upcalls for connections that have caught up. Runs before slots are freed, to miss none."""
         cdef size_t i = 0
         cdef Conn *conn

@@ -4,7 +4,7 @@
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libcpp cimport bool as cbool
 
-from ctdbpy.net.heartbeats.rejections cimport Refusals
+from ctdbpy.net.heartbeats.rejections cimport RejectionCounters
 from ctdbpy.net.heartbeats.signing cimport Keyring, KeyEntry
 
 cdef enum:
@@ -22,81 +22,81 @@ cdef struct Peer:
     cbool used
     cbool linked
     # This node has declared the peer silent, and confirms none of its heartbeats until the link is rebuilt.
-    cbool counted_out
+    cbool is_excluded
     # Worst-case RTT if the peer is at another site, else 0. Remote peers do not count for the majority.
-    int64_t extra_us
+    int64_t rtt_us
     # This node grants the peer no lease.
-    cbool is_unleased
+    cbool gets_no_lease
     # -- from the peer's heartbeats
     # The peer has a guard: it has sent a heartbeat, and no goodbye since.
-    cbool guarded
-    cbool heard_on_link
+    cbool has_guard
+    cbool seen_since_link_up
     # The peer receives our heartbeats. Its lease then depends on them, and not just on the link.
-    cbool hears_us
-    cbool told_unheard
+    cbool receives_ours
+    cbool reported_unknown
     # Send the peer a heartbeat as soon as possible; is_reply_due_by_link: over the TCP link, too.
-    cbool is_owed
-    cbool is_owed_by_link
+    cbool is_reply_due
+    cbool is_reply_due_by_link
     # An urgent confirmation has been requested, and has not arrived yet.
-    cbool is_asked
+    cbool is_urgent_sent
     # UDP state last reported to the daemon: PORT_OPEN, PORT_BLOCKED, or 0 for none yet.
-    uint8_t port
-    uint8_t sight
+    uint8_t udp_state
+    uint8_t state
     uint8_t flags
     uint32_t sequence
     uint32_t progress
     uint64_t boot
-    uint64_t boot_before
+    uint64_t previous_boot
     # Boot id and sequence number of the peer's last heartbeat, accepted or not.
-    uint64_t met
-    uint32_t met_sequence
+    uint64_t seen_boot
+    uint32_t seen_sequence
     # The peer's heartbeats have a key id, so it can read signed ones.
     cbool has_key
     # Whether the last accepted heartbeat was signed, and what was last reported to the daemon:
     # REPORTED_SIGNED, REPORTED_UNSIGNED, or 0 for nothing yet.
     cbool is_signed
-    uint8_t told_signed
+    uint8_t reported_signed
     uint32_t datagram_sequence
     # Time of the peer's last datagram, and of the last report of `udp_state`.
     int64_t datagram_us
-    int64_t port_us
+    int64_t udp_reported_us
     # Time of the first tunneled heartbeat after that datagram; before `datagram_us` if there is none.
-    int64_t carried_us
-    int64_t heard_us
+    int64_t tunneled_us
+    int64_t received_us
     int64_t progress_us
     int64_t linked_us
     # -- the peer's confirmations
     int64_t confirmed_us
-    int64_t asked_us
+    int64_t urgent_sent_us
     int64_t lease_us
     # A remote peer's recent confirmations were on time, and the earliest time at which this can become true.
-    cbool is_steady
-    int64_t steady_from_us
+    cbool is_stable
+    int64_t stable_from_us
     # -- sent to the peer
     # A remote peer may use a lease from this node until one interval before this time.
-    int64_t promised_us
+    int64_t granted_us
     uint32_t sent
     int64_t sent_us[RING]
 
 cdef struct Notice:
     uint8_t kind
-    uint8_t sight
+    uint8_t state
     uint8_t reason
     uint8_t count
     uint32_t pnn
     int64_t first
     int64_t second
-    uint32_t more[10]
+    uint32_t extra[10]
 
 cdef class Heartbeats:
     cdef uint32_t pnn
     cdef readonly uint64_t boot
     cdef int64_t interval_us
-    cdef int64_t patience_us
+    cdef int64_t timeout_us
     # If the last confirmation is this old, the next one is presumed lost.
-    cdef int64_t ask_us
+    cdef int64_t urgent_after_us
     # After the timeout is reduced, the old one applies until old_until_us, to honor leases already granted.
-    cdef int64_t old_patience_us
+    cdef int64_t old_timeout_us
     cdef int64_t old_until_us
     cdef int64_t stall_us
     cdef int64_t unguarded_us
@@ -104,13 +104,13 @@ cdef class Heartbeats:
     cdef uint32_t needed
     cdef uint32_t leader
     cdef uint32_t generation
-    cdef cbool still
-    cdef cbool keeps
+    cdef cbool is_quiesced
+    cdef cbool keeps_addresses
     cdef cbool stalled
     cdef cbool is_gone
     cdef cbool watches_daemon
     # Lease state last reported to the daemon: 1 held, 0 lost, -1 none.
-    cdef int held
+    cdef int reported_lease
     cdef cbool send_now
     cdef int goodbyes
     cdef uint32_t progress_count
@@ -125,13 +125,13 @@ cdef class Heartbeats:
     # Only signed heartbeats count.
     cdef cbool only_signed
     cdef Keyring keyring
-    cdef Refusals refusals
+    cdef RejectionCounters rejections
     # IP version (4, 6, or 0 for none) and address of the last sender that is not a node.
-    cdef uint8_t stranger_version
-    cdef char stranger[16]
+    cdef uint8_t unknown_ip_version
+    cdef char unknown_address[16]
     # This node may still have public addresses or unfrozen databases.
-    cdef cbool owes
-    cdef uint32_t highest
+    cdef cbool holds_resources
+    cdef uint32_t peer_slots
     cdef Peer peers[PEERS]
     cdef int64_t leases[PEERS]
     # -- pending output
@@ -139,10 +139,10 @@ cdef class Heartbeats:
     cdef uint32_t out_pnn[PEERS]
     cdef uint32_t out_bytes[PEERS]
     cdef char out[PEERS * HEARTBEAT_BYTES]
-    cdef uint32_t carried_count
-    cdef uint32_t carried_pnn[PEERS]
-    cdef uint32_t carried_bytes[PEERS]
-    cdef char carried[PEERS * HEARTBEAT_BYTES]
+    cdef uint32_t tunneled_count
+    cdef uint32_t tunneled_pnn[PEERS]
+    cdef uint32_t tunneled_bytes[PEERS]
+    cdef char tunneled[PEERS * HEARTBEAT_BYTES]
     cdef uint32_t notice_count
     cdef Notice notices[NOTICES]
     cdef readonly uint64_t ignored
@@ -156,18 +156,18 @@ cdef class Heartbeats:
     cdef void c_set_peer(self, uint32_t pnn, cbool used) noexcept nogil
     cdef void c_set_limits(self, int64_t interval_us, uint32_t limit, int64_t stall_us,
                            int64_t unguarded_us) noexcept nogil
-    cdef void c_set_far(self, const uint32_t *rows, uint32_t count) noexcept nogil
-    cdef int64_t far_interval_us(self, const Peer *peer) noexcept nogil
-    cdef int64_t allowance_us(self, const Peer *peer) noexcept nogil
-    cdef void judge_line(self, Peer *peer) noexcept nogil
-    cdef int64_t silent_us(self, const Peer *peer, int64_t now_us) noexcept nogil
-    cdef int64_t extra_beat_us(self, const Peer *peer) noexcept nogil
-    cdef void c_guarded(self, uint32_t pnn) noexcept nogil
-    cdef void c_tell(self, uint32_t needed, uint32_t leader, const uint32_t *linked, uint32_t count, cbool still,
-                     uint32_t generation, cbool keeps) noexcept nogil
+    cdef void c_set_remote_peers(self, const uint32_t *rows, uint32_t count) noexcept nogil
+    cdef int64_t remote_interval_us(self, const Peer *peer) noexcept nogil
+    cdef int64_t wan_allowance_us(self, const Peer *peer) noexcept nogil
+    cdef void update_wan_stability(self, Peer *peer) noexcept nogil
+    cdef int64_t silent_at_us(self, const Peer *peer, int64_t now_us) noexcept nogil
+    cdef int64_t next_remote_beat_us(self, const Peer *peer) noexcept nogil
+    cdef void c_set_guarded(self, uint32_t pnn) noexcept nogil
+    cdef void c_update(self, uint32_t needed, uint32_t leader, const uint32_t *linked, uint32_t count,
+                       cbool is_quiesced, uint32_t generation, cbool keeps_addresses) noexcept nogil
     cdef cbool c_set_keys(self, const KeyEntry *keys, uint32_t count, cbool only_signed) noexcept nogil
-    cdef void c_refuse(self, uint32_t source, uint8_t reason) noexcept nogil
-    cdef void refuse_old(self, uint32_t pnn, cbool by_link) noexcept nogil
+    cdef void c_reject(self, uint32_t source, uint8_t reason) noexcept nogil
+    cdef void reject_stale(self, uint32_t pnn, cbool by_link) noexcept nogil
     cdef void c_progress(self, int64_t now_us, uint32_t count) noexcept nogil
     cdef void c_daemon_gone(self) noexcept nogil
     cdef cbool c_may_feed(self, int64_t now_us) noexcept nogil
@@ -175,23 +175,23 @@ cdef class Heartbeats:
     cdef void c_receive(self, int64_t now_us, uint32_t pnn, const char *data, size_t n,
                         cbool by_link) noexcept nogil
 
-    cdef int64_t awake(self, int64_t now_us) noexcept nogil
-    cdef int64_t patience(self, int64_t now_us) noexcept nogil
+    cdef int64_t advance_clock(self, int64_t now_us) noexcept nogil
+    cdef int64_t silence_timeout_us(self, int64_t now_us) noexcept nogil
     cdef cbool is_unguarded(self, const Peer *peer, int64_t now_us) noexcept nogil
-    cdef void look_at(self, uint32_t pnn, int64_t now_us) noexcept nogil
-    cdef void look_at_port(self, uint32_t pnn, int64_t now_us) noexcept nogil
+    cdef void check_peer(self, uint32_t pnn, int64_t now_us) noexcept nogil
+    cdef void check_udp(self, uint32_t pnn, int64_t now_us) noexcept nogil
     cdef cbool is_unconfirmed(self, const Peer *peer, int64_t now_us) noexcept nogil
-    cdef void owe(self, Peer *peer, cbool by_link) noexcept nogil
-    cdef void see(self, uint32_t pnn, uint8_t sight, uint8_t reason, int64_t now_us) noexcept nogil
-    cdef void take_echo(self, Peer *peer, const char *data) noexcept nogil
+    cdef void schedule_reply(self, Peer *peer, cbool by_link) noexcept nogil
+    cdef void set_peer_state(self, uint32_t pnn, uint8_t state, uint8_t reason, int64_t now_us) noexcept nogil
+    cdef void handle_echo(self, Peer *peer, const char *data) noexcept nogil
     cdef cbool has_peers(self) noexcept nogil
-    cdef void settle(self, int64_t now_us) noexcept nogil
-    cdef int64_t lease(self, const Peer *peer, int64_t now_us) noexcept nogil
-    cdef void tell_signed(self, uint32_t pnn) noexcept nogil
-    cdef void tell_refused(self, int64_t now_us) noexcept nogil
-    cdef void note_lost(self, int64_t now_us) noexcept nogil
-    cdef Notice *note(self, uint8_t kind) noexcept nogil
+    cdef void update_lease(self, int64_t now_us) noexcept nogil
+    cdef int64_t peer_lease_us(self, const Peer *peer, int64_t now_us) noexcept nogil
+    cdef void report_signing(self, uint32_t pnn) noexcept nogil
+    cdef void report_rejections(self, int64_t now_us) noexcept nogil
+    cdef void report_lease_lost(self, int64_t now_us) noexcept nogil
+    cdef Notice *add_notice(self, uint8_t kind) noexcept nogil
     cdef void send_all(self, int64_t now_us) noexcept nogil
-    cdef void send_owed(self, int64_t now_us) noexcept nogil
+    cdef void send_due_replies(self, int64_t now_us) noexcept nogil
     cdef void send(self, uint32_t pnn, int64_t now_us) noexcept nogil
-    cdef void set_due(self, int64_t now_us) noexcept nogil
+    cdef void update_deadline(self, int64_t now_us) noexcept nogil

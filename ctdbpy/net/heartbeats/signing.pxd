@@ -17,7 +17,7 @@ cdef enum:
     # Results of `check`.
     SIGNED = 0
     UNSIGNED = 1
-    FOREIGN = 2
+    UNKNOWN_KEY = 2
     FORGED = 3
 
 cdef packed struct KeyEntry:
@@ -31,6 +31,6 @@ cdef class Keyring:
 
     cdef cbool c_set(self, const KeyEntry *entries, uint32_t count) noexcept nogil
     cdef cbool can_sign(self) noexcept nogil
-    cdef uint32_t own(self) noexcept nogil
+    cdef uint32_t signing_key_id(self) noexcept nogil
     cdef void sign(self, const char *heartbeat, char *signature) noexcept nogil
     cdef uint8_t check(self, uint32_t id, const char *data, size_t n) noexcept nogil

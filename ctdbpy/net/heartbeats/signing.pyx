@@ -21,9 +21,10 @@ cdef extern from "<openssl/evp.h>" nogil:
     void EVP_MAC_free(EVP_MAC *mac)
     EVP_MAC_CTX *EVP_MAC_CTX_new(EVP_MAC *mac)
     void EVP_MAC_CTX_free(EVP_MAC_CTX *context)
-    int EVP_MAC_init(EVP_MAC_CTX *context, const unsigned char *key, size_t key_bytes, const OSSL_PARAM *parameters)
+    int EVP_MAC_init(EVP_MAC_CTX *context, const unsigned char *key, size_t key_bytes,
+                     const OSSL_PARAM *parameters)
     int EVP_MAC_update(EVP_MAC_CTX *context, const unsigned char *data, size_t n)
-    int EVP_MAC_final(EVP_MAC_CTX *context, unsigned char *out, size_t *out_bytes, size_t room)
+    int EVP_MAC_final(EVP_MAC_CTX *context, unsigned char *out, size_t *out_bytes, size_t capacity)
 
 cdef extern from "<openssl/params.h>" nogil:
     OSSL_PARAM OSSL_PARAM_construct_size_t(const char *name, size_t *value)
@@ -65,7 +66,8 @@ cdef class Keyring:
         if count > KEYS:
             return False
         for i in range(count):
-            if self.contexts[i] == NULL or not EVP_MAC_init(self.contexts[i], entries[i].secret, SECRET_BYTES, NULL):
+            if self.contexts[i] == NULL \
+                    or not EVP_MAC_init(self.contexts[i], entries[i].secret, SECRET_BYTES, NULL):
                 return False
             self.ids[i] = entries[i].id
         self.count = count
@@ -75,7 +77,7 @@ cdef class Keyring:
         """False if OpenSSL has no BLAKE2s."""
         return self.contexts[0] != NULL
 
-    cdef uint32_t own(self) noexcept nogil:
+    cdef uint32_t signing_key_id(self) noexcept nogil:
         """The id of the key that signs; 0 if there is none."""
         return self.ids[0] if self.count else 0
 
@@ -102,7 +104,7 @@ cdef class Keyring:
                 context = self.contexts[i]
                 break
         if context == NULL:
-            return FOREIGN
+            return UNKNOWN_KEY
         if not (EVP_MAC_init(context, NULL, 0, NULL)
                 and EVP_MAC_update(context, <const unsigned char *>data, SIGNED_BYTES)
                 and (n == end or EVP_MAC_update(context, <const unsigned char *>data + end, n - end))

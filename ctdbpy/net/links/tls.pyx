@@ -34,7 +34,8 @@ cdef extern from "<openssl/ssl.h>" nogil:
         pass
     ctypedef struct BIO_METHOD:
         pass
-    ctypedef int (*use_session)(SSL *, const EVP_MD *, const unsigned char **, size_t *, SSL_SESSION **) noexcept
+    ctypedef int (*use_session)(SSL *, const EVP_MD *, const unsigned char **, size_t *,
+                                SSL_SESSION **) noexcept
     ctypedef int (*find_session)(SSL *, const unsigned char *, size_t, SSL_SESSION **) noexcept
 
     const SSL_METHOD *TLS_client_method()
@@ -66,7 +67,7 @@ cdef extern from "<openssl/ssl.h>" nogil:
     int SSL_session_reused(const SSL *ssl)
     int SSL_get_error(const SSL *ssl, int result)
     int SSL_read_ex(SSL *ssl, void *data, size_t n, size_t *got)
-    int SSL_write_ex(SSL *ssl, const void *data, size_t n, size_t *put)
+    int SSL_write_ex(SSL *ssl, const void *data, size_t n, size_t *written)
     int SSL_get_shutdown(const SSL *ssl)
     int SSL_key_update(SSL *ssl, int kind)
     int SSL_shutdown(SSL *ssl)
@@ -110,13 +111,13 @@ cdef enum:
     FAULT_NODES = 3      # the key is known, but the pnns do not match
 
 # RFC 8446, 5.5: one AES-GCM key may encrypt at most 2^24.5 records.
-RECORDS_A_KEY = 1 << 24
+RECORDS_PER_KEY = 1 << 24
 
 # Wire value of TLS_AES_128_GCM_SHA256.
 cdef const unsigned char *SUITE = b"\x13\x01"
-cdef SSL_CTX *clients = NULL
-cdef SSL_CTX *servers = NULL
-cdef BIO_METHOD *pipe = NULL
+cdef SSL_CTX *client_context = NULL
+cdef SSL_CTX *server_context = NULL
+cdef BIO_METHOD *bio_method = NULL
 
 
 class HandshakeError(HostError):
@@ -133,37 +134,37 @@ class HandshakeError(HostError):
 # -- what OpenSSL calls ------------------------------------------------------------------------------
 
 
-cdef int bio_read(BIO *bio, char *room, size_t n, size_t *got) noexcept nogil:
+cdef int bio_read(BIO *bio, char *buffer, size_t n, size_t *got) noexcept nogil:
     cdef Tls *tls = <Tls *>BIO_get_data(bio)
-    got[0] = min(n, tls.given_bytes)
+    got[0] = min(n, tls.input_bytes)
     if got[0] == 0:
-        tls.is_starved = True
+        tls.needs_input = True
         BIO_set_retry_read(bio)
         return 0
     BIO_clear_retry_flags(bio)
-    memcpy(room, tls.given, got[0])
-    tls.given += got[0]
-    tls.given_bytes -= got[0]
+    memcpy(buffer, tls.input, got[0])
+    tls.input += got[0]
+    tls.input_bytes -= got[0]
     return 1
 
 
-cdef int bio_write(BIO *bio, const char *data, size_t n, size_t *put) noexcept nogil:
+cdef int bio_write(BIO *bio, const char *data, size_t n, size_t *written) noexcept nogil:
     cdef Tls *tls = <Tls *>BIO_get_data(bio)
-    cdef size_t room = tls.out_room
+    cdef size_t capacity = tls.out_capacity
     cdef char *bigger
     BIO_clear_retry_flags(bio)
-    put[0] = 0
-    while room - tls.out_end < n:
-        room = max(2 * room, <size_t>RECORD_BYTES)
-    if room != tls.out_room:
-        bigger = <char *>realloc(tls.out, room)
+    written[0] = 0
+    while capacity - tls.out_end < n:
+        capacity = max(2 * capacity, <size_t>RECORD_BYTES)
+    if capacity != tls.out_capacity:
+        bigger = <char *>realloc(tls.out, capacity)
         if bigger == NULL:
             return 0
         tls.out = bigger
-        tls.out_room = room
+        tls.out_capacity = capacity
     memcpy(tls.out + tls.out_end, data, n)
     tls.out_end += n
-    put[0] = n
+    written[0] = n
     return 1
 
 
@@ -197,28 +198,28 @@ cdef int offer_key(SSL *ssl, const EVP_MD *md, const unsigned char **identity, s
 cdef int find_key(SSL *ssl, const unsigned char *identity, size_t n, SSL_SESSION **session) noexcept nogil:
     """Server callback: look up the client's PSK. If there is none, OpenSSL refuses the client."""
     cdef Tls *tls = <Tls *>SSL_get_app_data(ssl)
-    cdef char wanted[IDENTITY_BYTES]
-    cdef int i, length, is_next
+    cdef char expected[IDENTITY_BYTES]
+    cdef int i, length, is_replacement
     session[0] = NULL
     # This is also called for the second hello of a client that begins with another curve.
-    tls.used = -1
+    tls.key_index = -1
     tls.fault = FAULT_KEY
     for i in range(tls.number_of_keys):
-        for is_next in range(2):
-            length = snprintf(wanted, IDENTITY_BYTES, b"%s %u %u%s", tls.keys[i].id, tls.other, tls.own,
-                              b" next" if is_next else b"")
-            if <size_t>length == n and memcmp(wanted, identity, n) == 0:
-                tls.used = i
-                tls.is_next = is_next
+        for is_replacement in range(2):
+            length = snprintf(expected, IDENTITY_BYTES, b"%s %u %u%s", tls.keys[i].id, tls.peer_pnn,
+                              tls.own_pnn, b" next" if is_replacement else b"")
+            if <size_t>length == n and memcmp(expected, identity, n) == 0:
+                tls.key_index = i
+                tls.is_replacement = is_replacement
                 tls.fault = 0
                 session[0] = session_of(ssl, &tls.keys[i])
                 return session[0] != NULL
-        if n > ID_LETTERS and memcmp(tls.keys[i].id, identity, ID_LETTERS) == 0:
+        if n > ID_LENGTH and memcmp(tls.keys[i].id, identity, ID_LENGTH) == 0:
             tls.fault = FAULT_NODES
     return 1
 
 
-cdef SSL_CTX *context(const SSL_METHOD *method) except NULL:
+cdef SSL_CTX *new_context(const SSL_METHOD *method) except NULL:
     cdef SSL_CTX *ctx = SSL_CTX_new(method)
     if ctx == NULL or not (
         SSL_CTX_set_min_proto_version(ctx, TLS1_3_VERSION)
@@ -235,54 +236,54 @@ cdef SSL_CTX *context(const SSL_METHOD *method) except NULL:
     return ctx
 
 
-cdef int prepare() except -1:
-    global clients, servers, pipe
-    if pipe != NULL:
+cdef int init_contexts() except -1:
+    global client_context, server_context, bio_method
+    if bio_method != NULL:
         return 0
-    if clients == NULL:
-        clients = context(TLS_client_method())
+    if client_context == NULL:
+        client_context = new_context(TLS_client_method())
         # No certificate is trusted. So a server without the key cannot use one instead.
-        SSL_CTX_set_verify(clients, SSL_VERIFY_PEER, NULL)
-    if servers == NULL:
-        servers = context(TLS_server_method())
-    pipe = BIO_meth_new(BIO_TYPE_SOURCE_SINK, b"node link")
-    if pipe == NULL:
+        SSL_CTX_set_verify(client_context, SSL_VERIFY_PEER, NULL)
+    if server_context == NULL:
+        server_context = new_context(TLS_server_method())
+    bio_method = BIO_meth_new(BIO_TYPE_SOURCE_SINK, b"node link")
+    if bio_method == NULL:
         raise MemoryError
-    BIO_meth_set_read_ex(pipe, bio_read)
-    BIO_meth_set_write_ex(pipe, bio_write)
-    BIO_meth_set_ctrl(pipe, bio_command)
+    BIO_meth_set_read_ex(bio_method, bio_read)
+    BIO_meth_set_write_ex(bio_method, bio_write)
+    BIO_meth_set_ctrl(bio_method, bio_command)
     return 0
 
 
 # -- after the handshake, without Python ---------------------------------------------------------------
 
 
-cdef void tls_give(Tls *tls, const char *data, size_t n) noexcept nogil:
-    tls.is_starved = False
-    tls.given = data
-    tls.given_bytes = n
+cdef void tls_feed(Tls *tls, const char *data, size_t n) noexcept nogil:
+    tls.needs_input = False
+    tls.input = data
+    tls.input_bytes = n
 
 
-cdef ssize_t tls_open(Tls *tls, char *room, size_t n) noexcept nogil:
+cdef ssize_t tls_decrypt(Tls *tls, char *buffer, size_t n) noexcept nogil:
     cdef size_t got = 0
     # OpenSSL does not read ahead, so it has nothing buffered once the input is consumed.
-    if tls.given_bytes == 0:
+    if tls.input_bytes == 0:
         return TLS_NEEDS_MORE
-    if SSL_read_ex(tls.ssl, room, n, &got):
+    if SSL_read_ex(tls.ssl, buffer, n, &got):
         return <ssize_t>got
     # SSL_get_error would also see errors that other OpenSSL users left in this thread's queue.
-    if tls.is_starved:
+    if tls.needs_input:
         return TLS_NEEDS_MORE
     return TLS_CLOSED if SSL_get_shutdown(tls.ssl) & SSL_RECEIVED_SHUTDOWN else TLS_BROKEN
 
 
-cdef cbool tls_seal(Tls *tls, const char *data, size_t n) noexcept nogil:
-    cdef size_t put = 0
-    if tls.records >= tls.records_a_key:
+cdef cbool tls_encrypt(Tls *tls, const char *data, size_t n) noexcept nogil:
+    cdef size_t written = 0
+    if tls.records >= tls.records_per_key:
         SSL_key_update(tls.ssl, SSL_KEY_UPDATE_NOT_REQUESTED)
         tls.records = 0
     tls.records += (n + RECORD_BYTES - 1) // RECORD_BYTES
-    return SSL_write_ex(tls.ssl, data, n, &put) and put == n
+    return SSL_write_ex(tls.ssl, data, n, &written) and written == n
 
 
 cdef size_t tls_unsent(Tls *tls, char **data) noexcept nogil:
@@ -317,39 +318,39 @@ cdef void tls_free(Tls *tls) noexcept nogil:
 
 
 cdef class TlsConnection:
-    """One end of a connection between the nodes `own` and `other`.
+    """One end of a connection between the nodes `own_pnn` and `peer_pnn`.
 
     keys: (id, derived secret) of each key. A client offers the first one, a server accepts all.
     is_replacement: the client wants to replace one direction of an established link with this connection.
     records_per_key: the sender does a key update after this many records.
     """
 
-    def __init__(self, keys, unsigned int own, unsigned int other, *, bint is_client, bint is_next=False,
-                 uint64_t records_a_key=RECORDS_A_KEY):
+    def __init__(self, keys, unsigned int own_pnn, unsigned int peer_pnn, *, bint is_client,
+                 bint is_replacement=False, uint64_t records_per_key=RECORDS_PER_KEY):
         cdef BIO *bio
         cdef bytes name, secret
-        prepare()
+        init_contexts()
         self.tls = <Tls *>calloc(1, sizeof(Tls))
         if self.tls == NULL:
             raise MemoryError
-        self.tls.own = own
-        self.tls.other = other
-        self.tls.used = 0 if is_client else -1
-        self.tls.records_a_key = records_a_key
+        self.tls.own_pnn = own_pnn
+        self.tls.peer_pnn = peer_pnn
+        self.tls.key_index = 0 if is_client else -1
+        self.tls.records_per_key = records_per_key
         self.tls.fault = FAULT_NO_KEY
         for key_id, secret in keys[:KEYS_MAX]:
             name = key_id.encode("ascii")
-            if len(name) != ID_LETTERS or len(secret) != SECRET_BYTES:
+            if len(name) != ID_LENGTH or len(secret) != SECRET_BYTES:
                 raise ValueError("a key has the wrong size")
-            memcpy(self.tls.keys[self.tls.number_of_keys].id, <char *>name, ID_LETTERS)
+            memcpy(self.tls.keys[self.tls.number_of_keys].id, <char *>name, ID_LENGTH)
             memcpy(self.tls.keys[self.tls.number_of_keys].secret, <char *>secret, SECRET_BYTES)
             self.tls.number_of_keys += 1
         if is_client:
-            self.tls.is_next = is_next
-            snprintf(self.tls.identity, IDENTITY_BYTES, b"%s %u %u%s", self.tls.keys[0].id, own, other,
-                     b" next" if is_next else b"")
-        self.tls.ssl = SSL_new(clients if is_client else servers)
-        bio = BIO_new(pipe)
+            self.tls.is_replacement = is_replacement
+            snprintf(self.tls.identity, IDENTITY_BYTES, b"%s %u %u%s", self.tls.keys[0].id, own_pnn, peer_pnn,
+                     b" next" if is_replacement else b"")
+        self.tls.ssl = SSL_new(client_context if is_client else server_context)
+        bio = BIO_new(bio_method)
         if self.tls.ssl == NULL or bio == NULL:
             raise MemoryError
         BIO_set_data(bio, self.tls)
@@ -364,14 +365,14 @@ cdef class TlsConnection:
     def __dealloc__(self):
         tls_free(self.tls)
 
-    cdef Tls *take(self) except NULL:
-        cdef Tls *tls = self.need()
-        if not self.is_done:
+    cdef Tls *detach(self) except NULL:
+        cdef Tls *tls = self.require_tls()
+        if not self.is_established:
             raise ValueError("the handshake is not done")
         self.tls = NULL
         return tls
 
-    cdef Tls *need(self) except NULL:
+    cdef Tls *require_tls(self) except NULL:
         if self.tls == NULL:
             raise ValueError("this connection was handed over")
         return self.tls
@@ -379,38 +380,38 @@ cdef class TlsConnection:
     @property
     def key_id(self):
         """The id of the key that both ends use; "" if a server does not know it yet."""
-        return self.tls.keys[self.tls.used].id.decode() if self.need().used >= 0 else ""
+        return self.tls.keys[self.tls.key_index].id.decode() if self.require_tls().key_index >= 0 else ""
 
     @property
-    def is_next(self):
+    def is_replacement(self):
         """True if this connection replaces one direction of an established link."""
-        return self.need().is_next
+        return self.require_tls().is_replacement
 
-    def shake(self, bytes data not None):
+    def do_handshake(self, bytes data not None):
         """Advance the handshake with bytes from the peer; pass b"" at first.
 
         Returns the number of bytes consumed; the rest is application data. `pop_output` then has the
         response, also after an error. Raises HandshakeError.
         """
-        cdef Tls *tls = self.need()
+        cdef Tls *tls = self.require_tls()
         cdef int done, error, reason
         # SSL_get_error would mistake a stale error in the queue for one of this connection.
         ERR_clear_error()
-        tls_give(tls, data, len(data))
+        tls_feed(tls, data, len(data))
         done = SSL_do_handshake(tls.ssl)
         error = SSL_get_error(tls.ssl, done)
         reason = ERR_GET_REASON(ERR_peek_error())
-        cdef size_t left = tls.given_bytes
-        tls_give(tls, NULL, 0)
+        cdef size_t left = tls.input_bytes
+        tls_feed(tls, NULL, 0)
         if done == 1 and SSL_session_reused(tls.ssl):
-            self.is_done = True
+            self.is_established = True
             for i in range(KEYS_MAX):
                 OPENSSL_cleanse(tls.keys[i].secret, SECRET_BYTES)
         elif error != SSL_ERROR_WANT_READ:
-            raise self.failure(reason)
+            raise self.make_error(reason)
         return len(data) - left
 
-    cdef failure(self, int reason):
+    cdef make_error(self, int reason):
         """Why the handshake failed, as an error for administrators."""
         cdef Tls *tls = self.tls
         key = f"cluster key {self.key_id}"
@@ -426,44 +427,46 @@ cdef class TlsConnection:
             return HandshakeError("it has a cluster key that this node does not have")
         if tls.fault == FAULT_NODES:
             return HandshakeError(
-                "it has the cluster key, but different node numbers: do all nodes files number the nodes alike?"
+                "it has the cluster key, but different node numbers: "
+                "do all nodes files number the nodes alike?"
             )
         return HandshakeError("it has no cluster key")
 
-    def unsent(self):
+    def pop_output(self):
         """Remove and return the bytes to be sent."""
         cdef char *data
-        cdef size_t n = tls_unsent(self.need(), &data)
-        cdef bytes taken = data[:n] if n else b""
+        cdef size_t n = tls_unsent(self.require_tls(), &data)
+        cdef bytes output = data[:n] if n else b""
         tls_sent(self.tls, n)
-        return taken
+        return output
 
-    def seal(self, bytes data not None):
+    def encrypt(self, bytes data not None):
         """Encrypt these bytes; returns all that is to be sent."""
-        if not tls_seal(self.need(), data, len(data)):
+        if not tls_encrypt(self.require_tls(), data, len(data)):
             raise HostError("cannot encrypt data for a node: OpenSSL failed")
-        return self.unsent()
+        return self.pop_output()
 
     def close(self):
         """Return the bytes of a close_notify alert."""
-        tls_close(self.need())
-        return self.unsent()
+        tls_close(self.require_tls())
+        return self.pop_output()
 
-    def open(self, bytes data not None):
+    def decrypt(self, bytes data not None):
         """Return the plaintext of all records that are now complete.
 
         Raises HostError if there is none, and the peer has closed or the data fails authentication.
         """
-        cdef char room[RECORD_BYTES]
+        cdef char buffer[RECORD_BYTES]
         cdef ssize_t got
-        taken = []
-        tls_give(self.need(), data, len(data))
+        output = []
+        tls_feed(self.require_tls(), data, len(data))
         while True:
-            got = tls_open(self.tls, room, RECORD_BYTES)
+            got = tls_decrypt(self.tls, buffer, RECORD_BYTES)
             if got <= 0:
                 break
-            taken.append(<bytes>room[:got])
-        tls_give(self.tls, NULL, 0)
-        if got != TLS_NEEDS_MORE and not taken:
-            raise HostError("closed by the other side" if got == TLS_CLOSED else "TLS record failed authentication")
-        return b"".join(taken)
+            output.append(<bytes>buffer[:got])
+        tls_feed(self.tls, NULL, 0)
+        if got != TLS_NEEDS_MORE and not output:
+            raise HostError("closed by the other side"
+                            if got == TLS_CLOSED else "TLS record failed authentication")
+        return b"".join(output)
