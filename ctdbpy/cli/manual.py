@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Makes the manual pages of ctdbctl and ctdb from the help of their commands.
+"""Generates the manual pages of ctdbctl and ctdb from the help of their commands.
 
 python -m ctdbpy.cli.manual ctdbctl >docs/man/ctdbctl.8
 python -m ctdbpy.cli.manual ctdb >docs/man/ctdb.1
@@ -21,20 +21,20 @@ _LICENCE = '.\\" SPDX-License-Identifier: GPL-3.0-or-later'
 
 _DESCRIPTION = """
 talks to ctdbpyd(8), the daemon of the node it runs on. Questions are answered from what that daemon knows.
-For a silent node this is its last known state, since when, and why; no command waits for such a node. A
-command that changes something waits until that is done, unless --no-wait is given. Before a command ends a
-service or deletes records, it says so and asks whether to go on. Without a terminal it needs --yes.
+For an offline node this is its last known state, since when, and why; no command waits for such a node. A
+command that changes something waits until that is done, unless --no-wait is given. Before a command stops a
+service or deletes records, it says so and asks for confirmation. Without a terminal it needs --yes.
 
 A node is given by its number, or by its name if cluster.yaml has one. In the output, names follow the
 numbers.
 
-Every command has the options --json and --only. They may stand before or after the command. --only prints a
-single field of the answer, one value on a line: `ctdbctl node pid --only pid`. On a terminal, tables are cut
+Every command has the options --json and --only. They may come before or after the command. --only prints a
+single field of the answer, one value per line: `ctdbctl node pid --only pid`. On a terminal, tables are cut
 to its width, and have colours unless NO_COLOR is set. Some commands have -w: they show the answer again
-whenever it has changed, in JSON one answer on a line.
+whenever it has changed, in JSON one answer per line.
 
 In JSON, `node` is the number of a node and `name` its name. A time is `at`, or a field that ends with _at, in
-ISO 8601 and UTC; in text, times are local. A yes or no is true or false. Fields of older releases are still
+ISO 8601 and UTC; in text, times are local. Flags are booleans. Fields of older releases are still
 there. A command that fails before it has an answer prints an object with `error` and `exit_code` instead. The
 same text goes to standard error.
 
@@ -44,10 +44,10 @@ and why the link to it broke. Nodes that run upstream's daemon report no reasons
 #: Options of every command.
 _COMMON = ("--json", "--only FIELD", "--help", "-h, --help")
 _EXIT = """
-0: Done.
-1: It could not be done, and one line on standard error says why; or the answer to a question is no.
+0: Success.
+1: Failure, and one line on standard error says why; or the answer to a question is no.
 2: Wrong usage.
-others: `node status` ends with the flags of the nodes, `node exec` with the exit code of the command.
+others: `node status` exits with the flags of the nodes, `node exec` with the exit code of the command.
 """
 _ENVIRONMENT = """
 CTDB_SOCKET: The client socket, in place of /run/ctdb/ctdbd.socket.
@@ -60,7 +60,7 @@ has the arguments, texts and exit codes that scripts written for upstream's prog
 is ctdbctl(8).
 
 Many commands can be about another node than this one: -n gives its number. The exit code is 0 for success,
-else 1 or an error number. nodestatus ends with the flags of the nodes.
+else 1 or an error number. nodestatus exits with the flags of the nodes.
 """
 _CTDB_ENVIRONMENT = """
 CTDB_SOCKET: The client socket, in place of /run/ctdb/ctdbd.socket.
@@ -82,7 +82,7 @@ def ctdbctl_page() -> str:
         _LICENCE,
         '.TH CTDBCTL 8 "" ctdbpy "System administration"',
         ".SH NAME",
-        "ctdbctl \\- look after a cluster of ctdbpyd",
+        "ctdbctl \\- manage a cluster of ctdbpyd",
         ".SH SYNOPSIS",
         ".B ctdbctl",
         "[OPTIONS] COMMAND [ARGUMENTS]",

@@ -51,8 +51,8 @@ _NEW_HEADER: Final = _HEADER.pack(0, 0xFFFFFFFF, 0, 0)
 
 
 class _Options(NamedTuple):
-    read_bytes: int = _DEFAULT
-    written_bytes: int = _DEFAULT
+    input_header_size: int = _DEFAULT
+    output_header_size: int = _DEFAULT
     with_empty: bool = False
     with_headers: bool = False
 
@@ -90,13 +90,13 @@ def _options(given: list[tuple[str, str]]) -> _Options:
     for name, value in given:
         match name:
             case "-s":
-                options = options._replace(read_bytes=_SIZES[value])
+                options = options._replace(input_header_size=_SIZES[value])
             case "-S":
-                options = options._replace(read_bytes=int(value))
+                options = options._replace(input_header_size=int(value))
             case "-o":
-                options = options._replace(written_bytes=_SIZES[value])
+                options = options._replace(output_header_size=_SIZES[value])
             case "-O":
-                options = options._replace(written_bytes=int(value))
+                options = options._replace(output_header_size=int(value))
             case "-e":
                 options = options._replace(with_empty=True)
             case "-p":
@@ -107,11 +107,11 @@ def _options(given: list[tuple[str, str]]) -> _Options:
 
 
 def _records(source: str, options: _Options) -> Iterator[tuple[bytes, bytes, bytes]]:
-    """Key, header and value of each wanted record. Reports records that are too short. Raises StoreError."""
+    """Key, header and value of each selected record. Reports truncated records. Raises StoreError."""
     with Tdb.open(source, open_flags=os.O_RDONLY) as tdb:
         for key, data in tdb.traverse():
-            header, value = data[: options.read_bytes], data[options.read_bytes :]
-            if len(header) < options.read_bytes:
+            header, value = data[: options.input_header_size], data[options.input_header_size :]
+            if len(header) < options.input_header_size:
                 what = f"{quoted(key)} = {quoted(data)}"
                 sys.stderr.write(f"Value too short to contain a ctdb header: {what}\n")
             elif value or options.with_empty:
@@ -129,7 +129,7 @@ def _dump(source: str, options: _Options) -> None:
 
 
 def _convert(source: str, target: str, options: _Options) -> None:
-    size = options.written_bytes
+    size = options.output_header_size
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL
     with Tdb.open(target, open_flags=flags) as tdb:
         for key, header, value in _records(source, options):

@@ -38,7 +38,7 @@ _DEAD: Final = ""
 
 
 class _Failed(Exception):
-    """End the program with exit code 1 and this message. Without a message it prints the usage."""
+    """Exit with code 1 and this message. Without a message it prints the usage."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,7 @@
 
 Each process always holds one byte-range lock of a ring and waits for the next. Run it on two nodes, on the
 same file, with more locks than nodes: the rate falls when the second one starts. With -rw each process adds 1
-to the bytes behind the locks, and prints as `data increment` how much they have grown since its last round.
+to the locked bytes, and prints as `data increment` how much they have grown since its last round.
 If the data is coherent, that is the number of processes.
 """
 
@@ -78,7 +78,7 @@ def _test_locks(fd: int) -> int:
 
 
 class _Ring:
-    """The ring of locks, as one process goes round it."""
+    """The ring of locks, as one process cycles through it."""
 
     def __init__(self, fd: int, number: int, options: set[str]) -> None:
         self._fd = fd
@@ -88,12 +88,12 @@ class _Ring:
         self._checks = "-c" in options
         os.ftruncate(fd, number + 1)
         self._map = mmap.mmap(fd, number + 1) if "-m" in options else None
-        #: The byte that this process has last read at each place.
+        #: The byte that this process has last read at each offset.
         self._seen = bytearray(number)
         self._increment = 0
 
     def run(self) -> int:
-        """Go round for ever. Returns 1 if another process has a lock that this one holds."""
+        """Loop forever. Returns 1 if another process has a lock that this one holds."""
         fd, number = self._fd, self._number
         fcntl.lockf(fd, fcntl.LOCK_EX, 1, 0)
         place = rounds = locks = 0

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl api`: who may use the cluster's API over the network."""
+"""`ctdbctl api`: manage grants. A grant gives a named user a role in the network API."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ api = group("Who may use the cluster's API over the network.")
     type=click.Choice([each.name.lower() for each in Role]),
     default=Role.VIEW.name.lower(),
     show_default=True,
-    help="view: look. operate: also take nodes out of service and move addresses. administer: everything.",
+    help="view: read. operate: also take nodes out of service and move addresses. administer: everything.",
 )
 @click.option(
-    "--days", type=click.IntRange(1, 3650), default=365, show_default=True, help="How long it counts."
+    "--days", type=click.IntRange(1, 3650), default=365, show_default=True, help="Validity in days."
 )
-@click.option("--token", is_flag=True, help="Make a token, for programs that cannot use a certificate.")
+@click.option("--token", is_flag=True, help="Create a token, for programs that cannot use a certificate.")
 @click.option(
     "-o", "--output", type=click.Path(path_type=Path), help="Write to this file. Default: NAME.pem."
 )
@@ -37,7 +37,7 @@ api = group("Who may use the cluster's API over the network.")
 def grant(session: Session, name: str, role: str, days: int, token: bool, output: Path | None) -> None:
     """Grant a role to NAME, and write the credentials for it into a file.
 
-    Bring the file to the program or laptop that will use the API. To renew credentials before they end,
+    Copy the file to the program or laptop that will use the API. To renew credentials before they expire,
     grant the role again, and replace the file.
     """
     from ctdbpy.admin.access import grants
@@ -47,7 +47,7 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
     about = f"API of a ctdbpy cluster: {name}, role {role}, until {made.ends_at}"
     file = output or Path(f"{name}.pem")
     try:
-        # From its first moment, only its owner can read the file.
+        # Create the file with mode 0600, so that other users can never read it.
         with open(
             os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8"
         ) as stream:
@@ -55,7 +55,7 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
             stream.write(credentials.text(about))
     except OSError as error:
         raise ClientError(
-            f"cannot write '{file}': {error.strerror}; the grant counts, so revoke it"
+            f"cannot write '{file}': {error.strerror}; the grant is active, so revoke it"
         ) from error
     session.done(f"{name} may {role} until {made.ends_at}; the credentials are in {file}", file=str(file))
 
@@ -63,7 +63,7 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
 @api.command("list")
 @answers
 def list_(session: Session) -> Answer:
-    """Show all grants, and when they end."""
+    """Show all grants, and when they expire."""
     from ctdbpy.admin.access import grants
 
     with session.cluster() as cluster:
@@ -88,7 +88,7 @@ def list_(session: Session) -> Answer:
 @asks
 @click.pass_obj
 def revoke(session: Session, name: str) -> None:
-    """End all grants of NAME. They stop to count within two seconds, on all nodes."""
+    """Revoke all grants of NAME. This takes effect on all nodes within two seconds."""
     from ctdbpy.admin.access import grants
 
     session.confirm(f"{name} can no longer use the API")

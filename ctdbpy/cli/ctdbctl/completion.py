@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl completion`: print the lines that a shell's start file has to evaluate."""
+"""`ctdbctl completion`: print the shell completion script."""
 
 from __future__ import annotations
 

@@ -14,15 +14,15 @@ from ctdbpy.cli.ctdbctl.why import local
 
 _Answer = dict[str, Any]
 
-fence = group("Fence devices, which switch off lost nodes.")
+fence = group("Fence devices, which power off lost nodes.")
 
 
 @fence.command("status")
 @click.pass_obj
 def status(session: Session) -> int:
-    """Show the fence devices of all nodes, as each node has found them. Exits with 1 if one does not work.
+    """Show the fence devices of all nodes, as each node last saw them. Exits with 1 if one does not work.
 
-    Nodes ask the devices when they start, and then once an hour.
+    Nodes probe the devices when they start, and then once an hour.
     """
     return _show(session, session.run(fences.status))
 
@@ -31,7 +31,7 @@ def status(session: Session) -> int:
 @click.argument("pnn", type=NODE, metavar="NODE")
 @click.pass_obj
 def test(session: Session, pnn: int) -> int:
-    """Ask the fence devices of NODE now, from every other node. Nothing is switched off.
+    """Probe the fence devices of NODE now, from every other node. Nothing is powered off.
 
     Warns if a device is too slow for its timeout. Exits with 1 if a device does not work.
     """
@@ -41,7 +41,7 @@ def test(session: Session, pnn: int) -> int:
 @fence.command("history")
 @click.pass_obj
 def history(session: Session) -> None:
-    """Show which nodes were fenced, as the nodes remember it since they started."""
+    """Show which nodes were fenced, since the daemons started."""
     session.show(session.run(fences.history), _history_text)
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl page`: a link that opens the web page and logs in, once."""
+"""`ctdbctl page`: a one-time login link for the web UI."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import ClientError
 
-#: The port on the administrator's computer that leads to the page.
+#: The port on the administrator's computer that is forwarded to the web UI.
 PORT: Final = 9386
 _READ_BYTES: Final = 64 * 1024
 
@@ -29,7 +29,7 @@ _READ_BYTES: Final = 64 * 1024
     type=click.Choice(("view", "operate", "administer")),
     default="administer",
     show_default=True,
-    help="What the browser may do: look, also take nodes out of service and back, or everything.",
+    help="What the browser may do: read, also take nodes out of service and back, or everything.",
 )
 @click.option(
     "--port", type=click.IntRange(1, 65535), default=PORT, show_default=True, help="Port of your computer."
@@ -39,9 +39,9 @@ _READ_BYTES: Final = 64 * 1024
 )
 @click.pass_obj
 def page(session: Session, role: str, port: int, here: bool) -> None:
-    """Print a link that opens the web page in a browser. It works once, within ten minutes.
+    """Print a link that opens the web UI in a browser. It works once, within ten minutes.
 
-    The page is served on a Unix socket, which only root can open. So the browser comes to it by ssh.
+    The web UI is served on a Unix socket that only root can open, so the browser needs an ssh tunnel.
     """
     run = Path(session.socket).parent
     path = run / PAGE_SOCKET
@@ -67,7 +67,7 @@ def page(session: Session, role: str, port: int, here: bool) -> None:
 
 
 async def _serve_here(session: Session, path: Path, token: str) -> None:
-    """Pass connections to a new port of localhost on to the page's socket, until Ctrl-C."""
+    """Forward a free port of localhost to the web UI's socket, until Ctrl-C."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:

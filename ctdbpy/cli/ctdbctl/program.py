@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl`: ask the daemon of this node. Each group of commands has a module of its own.
+"""`ctdbctl`: the entry point and global options. Each group of commands has a module of its own.
 
-Exit codes: 0 done, 1 it could not be done (one line on stderr says why), 2 wrong usage.
+Exit codes: 0 success, 1 failure (one line on stderr says why), 2 wrong usage.
 `node status` and `node exec` have further exit codes, which their help explains.
 """
 
@@ -29,10 +29,10 @@ _CANNOT_WRITE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 #: modules.
 _ROWS: Final = {
     "status": ("ctdbpy.cli.ctdbctl.status", "status", "Show the cluster at a glance."),
-    "why": ("ctdbpy.cli.ctdbctl.why", "why", "Explain the state of a node, or the place of an address."),
+    "why": ("ctdbpy.cli.ctdbctl.why", "why", "Explain the state of a node, or the placement of an address."),
     "events": ("ctdbpy.cli.ctdbctl.why", "events", "Show what happened to nodes."),
-    "top": ("ctdbpy.cli.ctdbctl.top.command", "top", "Watch the cluster at work."),
-    "page": ("ctdbpy.cli.ctdbctl.page", "page", "Open the web page: print a link that logs a browser in."),
+    "top": ("ctdbpy.cli.ctdbctl.top.command", "top", "Show live cluster activity."),
+    "page": ("ctdbpy.cli.ctdbctl.page", "page", "Print a login link for the web UI."),
     "node": (
         "ctdbpy.cli.ctdbctl.node.group",
         "node",
@@ -56,7 +56,7 @@ _ROWS: Final = {
         "cluster",
         "A new cluster; leader, recovery, lmasters, cluster lock, cluster key.",
     ),
-    "fence": ("ctdbpy.cli.ctdbctl.fence", "fence", "Fence devices, which switch off lost nodes."),
+    "fence": ("ctdbpy.cli.ctdbctl.fence", "fence", "Fence devices, which power off lost nodes."),
     "o2cb": (
         "ctdbpy.cli.ctdbctl.o2cb.group",
         "o2cb",
@@ -70,7 +70,7 @@ _ROWS: Final = {
     "qualify": (
         "ctdbpy.cli.ctdbctl.qualify.command",
         "qualify",
-        "Test whether file system, nodes and network can carry a cluster.",
+        "Test whether file system, nodes and network are fit for a cluster.",
     ),
     "backup": (
         "ctdbpy.cli.ctdbctl.backup.group",
@@ -82,9 +82,9 @@ _ROWS: Final = {
     "support-bundle": (
         "ctdbpy.cli.ctdbctl.support_bundle.command",
         "support_bundle",
-        "Collect in one file what helps to find a fault.",
+        "Collect diagnostic data in one file.",
     ),
-    "completion": ("ctdbpy.cli.ctdbctl.completion", "completion", "Make a shell complete commands."),
+    "completion": ("ctdbpy.cli.ctdbctl.completion", "completion", "Print a shell completion script."),
 }
 
 
@@ -93,7 +93,7 @@ _ROWS: Final = {
     rows=_ROWS,
     aliases={"event": "script"},
     context_settings={"help_option_names": ["-h", "--help"]},
-    epilog="Exit codes: 0 done, 1 it could not be done, 2 wrong usage.",
+    epilog="Exit codes: 0 success, 1 failure, 2 wrong usage.",
 )
 @click.option(
     "--socket", metavar="PATH", help="The daemon's socket. Default: CTDB_SOCKET, or /run/ctdb/ctdbd.socket."
@@ -117,9 +117,9 @@ _ROWS: Final = {
     metavar="SECONDS",
     help="How long to wait for an answer.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @click.option(
-    "--only", default="", metavar="FIELD", help="Print only this field of the answer, one value on a line."
+    "--only", default="", metavar="FIELD", help="Print only this field of the answer, one value per line."
 )
 @click.version_option(ctdbpy.__version__, prog_name="ctdbctl", message="%(prog)s %(version)s")
 @click.pass_context
@@ -132,7 +132,7 @@ def ctdbctl(
     as_json: bool,
     only: str,
 ) -> None:
-    """Ask the ctdbpy daemon of this node about the cluster."""
+    """Inspect and manage the cluster through this node's ctdbpy daemon."""
     if context.resilient_parsing:  # a shell completes a word
         return
     session = context.ensure_object(Session)
@@ -143,7 +143,7 @@ def ctdbctl(
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Returns its exit code."""
-    if sys.stdout is None:  # closed by the parent process: run the command all the same
+    if sys.stdout is None:  # closed by the parent process: run the command anyway
         sys.stdout = open(os.devnull, "w")  # noqa: SIM115
     session = Session()
     try:
@@ -166,7 +166,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _run(argv: Sequence[str] | None, session: Session) -> int:
-    """Run the command, and report why it could not be done."""
+    """Run the command, and report its error, if any."""
     try:
         code = ctdbctl.main(argv, prog_name="ctdbctl", standalone_mode=False, obj=session)
     except CtdbpyError as error:
@@ -176,7 +176,7 @@ def _run(argv: Sequence[str] | None, session: Session) -> int:
         return EXIT_FAILED
     except click.ClickException as error:
         error.show()
-        # Parsing may have ended before it came to this option.
+        # Parsing may have failed before it reached this option.
         session.as_json |= "--json" in (sys.argv if argv is None else argv)
         session.show_error(error.format_message(), error.exit_code)
         return error.exit_code

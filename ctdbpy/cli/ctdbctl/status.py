@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`ctdbctl status`: the cluster at a glance, from what this node's daemon knows.
 
-It does not wait for other nodes. For a silent node it shows the last known state, since when, and why.
+It does not wait for other nodes. For an unresponsive node it shows the last known state, since when, and why.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl tunable`: settings that can be changed while the daemon runs. Changes last until it ends."""
+"""`ctdbctl tunable`: settings that can be changed while the daemon runs. Changes last until it exits."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def get(session: Session, name: str, node: int | None) -> None:
 @about_node
 @click.pass_obj
 def set_(session: Session, name: str, value: str, node: int | None) -> None:
-    """Set a tunable on a node until its daemon ends. To keep it, use `config set` or ctdb.tunables.
+    """Set a tunable on a node until its daemon exits. To keep it, use `config set` or ctdb.tunables.
 
     VALUE is a number in the tunable's unit, or a number with a unit (15s, 5min, 10MB), or yes or no.
     """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl why` and `ctdbctl events`: the reasons behind nodes, addresses, recoveries and slow records."""
+"""`ctdbctl why` and `ctdbctl events`: explain node states, address placement, recoveries and slow records."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ LOG_LINES_SHOWN: Final = 5
 
 _Answer = dict[str, Any]
 
-#: First words of the other questions that `why` answers.
+#: Topics of `why` other than a node or an address.
 _MORE: Final = ("recovery", "record")
 
 
 def _about(
     context: click.Context, param: click.Parameter, words: tuple[str, ...]
 ) -> int | str | tuple[str, ...] | None:
-    """Parse the arguments: the number of a node, an address, or the words of another question."""
+    """Parse the arguments: the number of a node, an address, or a topic with its arguments."""
     if not words or words[0] in _MORE:
         return words or None
     if len(words) > 1:
@@ -56,7 +56,7 @@ def _about(
 )
 @click.pass_obj
 def why(session: Session, about: int | str | tuple[str, ...] | None) -> None:
-    """Explain why NODE (or every node) is in its present state, or why ADDRESS is where it is.
+    """Explain why NODE (or every node) is in its current state, or why ADDRESS is where it is.
 
     With NODE, also show its last events and, for this node, the last lines of its log. `why recovery`
     explains why recoveries have run, and `why record` what the users of a record wait for.

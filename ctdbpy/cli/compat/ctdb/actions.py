@@ -54,7 +54,7 @@ def do_unban(tool: Tool) -> None:
 
 def do_shutdown(tool: Tool) -> None:
     is_here = tool.cmd_pnn == tool.pnn
-    # The daemon sends no reply. If it is this node's, the end of the connection shows that it has ended.
+    # The daemon sends no reply. If it is this node's, the connection closes when it exits.
     tool.connection.tell(Control.SHUTDOWN, destnode=tool.cmd_pnn)
     if is_here:
         with suppress(NoDaemon):

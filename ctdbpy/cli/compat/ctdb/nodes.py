@@ -346,7 +346,7 @@ def _pnn_text(pnn: int | None) -> str:
 
 
 def ago(seconds: int) -> str:
-    """How long ago, as days and hours, minutes and seconds."""
+    """Format a duration as days, hours, minutes and seconds."""
     minutes, seconds = divmod(seconds, 60)
     hours, minutes = divmod(minutes, 60)
     days, hours = divmod(hours, 24)

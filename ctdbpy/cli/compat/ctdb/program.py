@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The program `ctdb`: parse the options, which may stand anywhere, connect, and run the command.
+"""The program `ctdb`: parse the options, which may appear anywhere, connect, and run the command.
 
 Source: reference tables of docs/coming-from-ctdb.md; checked against Debian's program on the same daemon.
 """
@@ -103,7 +103,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def parse(argv: Sequence[str]) -> tuple[Options, list[str]]:
-    """Options and the words between them. Raises Failed."""
+    """Split the command line into options and positional arguments. Raises Failed."""
     values: dict[str, Any] = {}
     words: list[str] = []
     left = list(argv)
@@ -265,7 +265,7 @@ def _limited_runtime(limit_s: int) -> Iterator[None]:
 
 
 def _give_up() -> None:
-    """End the helpers that this program has started, then the program itself."""
+    """Terminate the helpers that this program has started, then the program itself."""
     sys.stderr.write("Maximum runtime exceeded - exiting\n")
     sys.stderr.flush()
     for pid in _descendants(os.getpid()):

@@ -90,7 +90,7 @@ def _begun(tool: Tool, database: Database, *, readonly: bool = False) -> Transac
 
 
 def _read_pairs(file: IO[bytes]) -> Iterator[tuple[bytes, bytes]]:
-    """Keys and values of valid lines. Lines without a key are ignored, other mistakes are reported."""
+    """Keys and values of valid lines. Lines without a key are ignored, other errors are reported."""
     while line := file.readline(_LINE_SIZE):
         text = line.decode(errors="surrogateescape")
         try:
@@ -225,7 +225,7 @@ def _write(path: str, data: bytes) -> None:
 
 
 def parse_data(text: str) -> bytes:
-    """Bytes from the command line: hexadecimal digits behind 0x, else the text itself."""
+    """Bytes from the command line: hexadecimal digits after 0x, else the text itself."""
     if not text.startswith("0x"):
         return os.fsencode(text)
     digits = text[2:]

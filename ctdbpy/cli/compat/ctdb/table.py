@@ -15,7 +15,7 @@ _ANY: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One command. counts: the least and the greatest number of arguments."""
+    """One command. arg_range: the minimum and maximum number of arguments."""
 
     name: str
     module: str
@@ -44,7 +44,7 @@ def _alone(name: str, module: str, counts: tuple[int, int], arguments: str, text
 _ROWS: Final = (
     _alone("version", "nodes", (0, _ANY), "", "print the version"),
     Command("status", "nodes", (0, 0), "", "print nodes, generation, recovery mode and leader"),
-    Command("uptime", "nodes", (0, _ANY), "", "print since when the daemon runs, and its last recovery"),
+    Command("uptime", "nodes", (0, _ANY), "", "print when the daemon started, and its last recovery"),
     Command("ping", "nodes", (0, _ANY), "", "check whether the daemon answers"),
     Command(
         "runstate",
@@ -80,34 +80,28 @@ _ROWS: Final = (
     _here("attach", "databases", (1, 2), "<dbname> [persistent|replicated]", "attach a database"),
     _here("detach", "databases", (1, _ANY), "<dbname|dbid> ...", "detach volatile databases"),
     Command("dumpmemory", "nodes", (0, _ANY), "", "print how the daemon uses memory"),
-    Command("rddumpmemory", "nodes", (0, _ANY), "", "print how the part that leads uses memory"),
+    Command("rddumpmemory", "nodes", (0, _ANY), "", "print the recovery component's memory use"),
     Command("getpid", "nodes", (0, _ANY), "", "print the daemon's process id"),
     Command("disable", "actions", (0, 0), "", "move public addresses away from a node"),
     Command("enable", "actions", (0, 0), "", "let a disabled node serve addresses again"),
     Command("stop", "actions", (0, 0), "", "take a node out of the cluster"),
     Command("continue", "actions", (0, 0), "", "take a stopped node back into the cluster"),
     Command("ban", "actions", (1, 1), "<bantime>", "keep a node out of the cluster for some seconds"),
-    Command("unban", "actions", (0, 0), "", "end a ban"),
-    Command("shutdown", "actions", (0, 0), "", "end the daemon"),
+    Command("unban", "actions", (0, 0), "", "lift a ban"),
+    Command("shutdown", "actions", (0, 0), "", "shut down the daemon"),
     Command("recover", "actions", (0, 0), "", "recover the databases"),
     Command("sync", "actions", (0, 0), "", "the older name of ipreallocate"),
-    Command("ipreallocate", "actions", (0, 0), "", "distribute the public addresses anew"),
+    Command("ipreallocate", "actions", (0, 0), "", "redistribute the public addresses"),
     Command("gratarp", "addresses", (2, 2), "<ip> <interface>", "announce an address to the network"),
-    _alone(
-        "tickle", "tickles", (0, 2), "<srcip:port> <dstip:port>", "send the packet that wakes a connection"
-    ),
-    Command(
-        "gettickles", "tickles", (1, 2), "<ip> [<port>]", "print the connections to wake after a takeover"
-    ),
-    Command(
-        "addtickle", "tickles", (0, 2), "<ip>:<port> <ip>:<port>", "add a connection to wake after a takeover"
-    ),
+    _alone("tickle", "tickles", (0, 2), "<srcip:port> <dstip:port>", "send a tickle ACK"),
+    Command("gettickles", "tickles", (1, 2), "<ip> [<port>]", "print the tickle list of an address"),
+    Command("addtickle", "tickles", (0, 2), "<ip>:<port> <ip>:<port>", "add a connection to the tickle list"),
     Command(
         "deltickle",
         "tickles",
         (0, 2),
         "<ip>:<port> <ip>:<port>",
-        "remove a connection to wake after a takeover",
+        "remove a connection from the tickle list",
     ),
     Command("listnodes", "nodes", (0, 0), "", "print the nodes file", needs_daemon=False),
     _here("reloadnodes", "actions", (0, _ANY), "", "have all nodes read the nodes file again"),
@@ -131,7 +125,7 @@ _ROWS: Final = (
         "events",
         (0, 1),
         "[init|setup|startup|monitor|takeip|releaseip|ipreallocated]",
-        "print how an event's scripts ended",
+        "print the results of an event's scripts",
     ),
     _here("natgw", "events", (1, 1), "leader|list|status", "print the state of the NAT gateway"),
     Command("getreclock", "settings", (0, 0), "", "print the cluster lock"),

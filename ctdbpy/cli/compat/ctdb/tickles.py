@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Commands of `ctdb` about TCP: connections that are woken after a takeover, and whether a port is free."""
+"""Commands of `ctdb` about TCP: tickle ACKs, tickle lists, and whether a port is free."""
 
 from __future__ import annotations
 
@@ -30,8 +30,7 @@ def do_tickle(_tool: Tool, *ends: str) -> None:
         for each in connections:
             client, server = bytes_of(each.src.host), bytes_of(each.dst.host)
             try:
-                # Send it from the first address to the second, as if the holder of the first address had sent
-                # it.
+                # The packet's source is the first address, and its destination the second.
                 sender.send(tickle(client, each.src.port, server, each.dst.port), server)
             except OSError:
                 failed += 1

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What every command of `ctdb` uses: its options, the connection, the nodes, and errors."""
+"""The context of a `ctdb` command: its options, the connection, the nodes, and errors."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _ENDLESS_S: Final = 10 * 365 * 86400.0
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The options of the program. They may stand anywhere on the command line."""
+    """The options of the program. They may appear anywhere on the command line."""
 
     timelimit_s: int = 10
     node: int = -1
@@ -39,7 +39,7 @@ class Options:
 
 
 class Failed(Exception):
-    """End the command: print `text` to stderr, and exit with `code`."""
+    """Abort the command: print `text` to stderr, and exit with `code`."""
 
     def __init__(self, code: int, text: str = "") -> None:
         super().__init__(text)
@@ -48,7 +48,7 @@ class Failed(Exception):
 
 
 class BadUsage(Exception):
-    """The arguments are not what the command takes."""
+    """The command's arguments are invalid."""
 
 
 class Tool:
@@ -58,7 +58,7 @@ class Tool:
         self.options = options
         self._connection = connection
         self._nodes: tuple[NodeEntry, ...] | None = None
-        # No limit here: the program has its own limit for the whole command.
+        # No timeout here: --maxruntime limits the whole command.
         self.cluster = Cluster(self.connection, limit_s=_ENDLESS_S) if connection is not None else None
         self.pnn = connection.pnn if connection is not None else -1
         self.cmd_pnn = self.pnn if options.node == -1 else options.node
@@ -73,10 +73,10 @@ class Tool:
         assert self.cluster is not None
         return self.cluster
 
-    # -- asking --------------------------------------------------------------------------
+    # -- controls ------------------------------------------------------------------------
 
     def ask(self, opcode: Control, value: object = None, *, pnn: int | None = None) -> Any:
-        """Ask a node, by default the one that the command is about."""
+        """Send a control, by default to `cmd_pnn`. Returns the decoded reply."""
         destnode = self.cmd_pnn if pnn is None else pnn
         try:
             return self.connection.ask(opcode, value, destnode=destnode)
@@ -88,7 +88,7 @@ class Tool:
             raise
 
     def status(self, opcode: Control, value: object = None) -> int:
-        """Ask the node that the command is about. Returns the status of its reply."""
+        """Send a control to `cmd_pnn`. Returns the status of its reply."""
         return self.connection.control(opcode, value, destnode=self.cmd_pnn).status
 
     @property
@@ -149,7 +149,7 @@ class Tool:
         except ClientError:
             raise Failed(1) from None
 
-    # -- answering -----------------------------------------------------------------------
+    # -- output --------------------------------------------------------------------------
 
     def row(self, *fields: object) -> None:
         """Print one line of machine readable output."""

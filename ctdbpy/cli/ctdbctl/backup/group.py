@@ -30,7 +30,7 @@ backup = group(
     "ctdbpy.cli.ctdbctl.backup.hosts",
 )
 
-#: The backup was written, but lacks what a node or a database did not give.
+#: The backup was written, but a node or a database could not be read.
 EXIT_PARTIAL: Final = 3
 
 
@@ -59,7 +59,7 @@ def _read_key(_context: click.Context, _param: click.Parameter, value: str | Non
     metavar="NUMBER",
     help="Keep only the newest NUMBER backups in DIRECTORY.",
 )
-@click.option("--if-leader", is_flag=True, help="Do nothing unless this node leads the cluster.")
+@click.option("--if-leader", is_flag=True, help="Do nothing unless this node is the leader.")
 @with_key
 @waits
 @click.pass_obj
@@ -125,7 +125,7 @@ def show(session: Session, file: Path) -> None:
 @with_key
 @click.pass_obj
 def verify(session: Session, file: Path, key: bytes) -> None:
-    """Compare all of a backup with its checksums. With --secrets, also check the secrets."""
+    """Verify all checksums of a backup. With --secrets, also check the secrets."""
     from ctdbpy.admin.backup import extraction
 
     manifest = extraction.verify(file, key)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`ctdbctl backup node-files` and `node-install`: what `create` and `restore` run on each host.
 
-`cli.ctdbctl.framework.other_hosts` runs them there. Files with secrets take no other way between hosts.
+They run over ssh. That is the only channel that carries files with secrets between hosts.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def node_files(number: int, secrets: bool) -> None:
     try:
         configuration = load(paths)
     except ConfigError:
-        persistent = paths.persistent  # `belongings` reports the mistake.
+        persistent = paths.persistent  # The error is reported when the files are collected.
     else:
         persistent = configuration.paths.persistent
         if configuration.cluster is None:
@@ -92,7 +92,7 @@ def fetch_parts(
             return error
         return replace(part, node=replace(part.node, address=node.address, name=node.name))
 
-    session.progress(f"{len(nodes)} nodes have given their files")
+    session.progress(f"{len(nodes)} nodes have sent their files")
     with ThreadPoolExecutor(len(nodes)) as pool:
         answers = list(pool.map(fetch, nodes))
     parts, missing = [], []

@@ -133,7 +133,7 @@ def restore_db(session: Session, file: Path, names: tuple[str, ...], key: bytes)
 
 @contextmanager
 def _unpacked(file: Path, paths: Paths, key: bytes) -> Iterator[tuple[Unpacked, Path]]:
-    """Unpack the backup beside the databases: there is room for them, and other users cannot read it."""
+    """Unpack the backup beside the databases, where there is enough space and other users cannot read it."""
     with ExitStack() as stack:
         try:
             scratch = stack.enter_context(scratch_in(paths.var))
@@ -144,7 +144,7 @@ def _unpacked(file: Path, paths: Paths, key: bytes) -> Iterator[tuple[Unpacked, 
 
 
 def _chosen(parts: Sequence[NodePart], this_node: int | None) -> list[NodePart]:
-    """The nodes to restore. This host's node is last, so that it can try again after a failure elsewhere.
+    """The nodes to restore. This host's node is last, which allows a retry after a failure elsewhere.
 
     Raises ClientError.
     """

@@ -23,7 +23,7 @@ cluster = group(
 @cluster.command("leader")
 @answers
 def leader(session: Session) -> commands.Leader:
-    """Show which node leads."""
+    """Show which node is the leader."""
     return session.run(commands.leader)
 
 
@@ -31,7 +31,7 @@ def leader(session: Session) -> commands.Leader:
 @about_node
 @answers
 def lmasters(session: Session, node: int | None) -> commands.Lmasters:
-    """Show the generation, and the lmasters since the recovery that began it."""
+    """Show the vnnmap: its generation and its lmasters."""
     return session.run(commands.lmasters, node=node)
 
 
@@ -39,7 +39,7 @@ def lmasters(session: Session, node: int | None) -> commands.Lmasters:
 @about_node
 @answers
 def mode(session: Session, node: int | None) -> commands.Mode:
-    """Show whether a recovery is under way."""
+    """Show whether a recovery is in progress."""
     return session.run(commands.mode, node=node)
 
 

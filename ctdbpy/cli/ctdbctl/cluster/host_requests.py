@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Gives all hosts of a new cluster the same order (`cli.ctdbctl.cluster.new_host`), and looks for problems in the answers."""
+"""Sends a request (see `new_host`) to all hosts of a new cluster, and checks the replies."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ NOTHING: Final = "cannot make the cluster, nothing was changed: "
 
 
 def everywhere(nodes: Sequence[NewNode | ClusterNode], do: str, **more: object) -> list[Any]:
-    """Give an order to all hosts at the same time. Returns an answer or a ClientError for each."""
+    """Send a request to all hosts in parallel. Returns a reply or a ClientError for each."""
     if not nodes:
         return []
     order = json.dumps({"do": do, **more}).encode()
@@ -47,7 +47,7 @@ def everywhere(nodes: Sequence[NewNode | ClusterNode], do: str, **more: object) 
 
 
 def reports_of(session: Session, nodes: Sequence[NewNode]) -> list[HostReport]:
-    """Look at all hosts. Raises ClientError with the problems of all of them."""
+    """Collect the reports of all hosts. Raises ClientError with the problems of all of them."""
     session.progress(f"{len(nodes)} hosts have answered")
     began_us = time.time_ns() // 1000
     answers = everywhere(nodes, "look")
@@ -60,7 +60,7 @@ def reports_of(session: Session, nodes: Sequence[NewNode]) -> list[HostReport]:
 
 
 def _difference(own: HostReport, other: HostReport, began_us: int, ended_us: int) -> str:
-    """What has to be the same on all hosts, and is not."""
+    """Describe a mismatch of versions or clocks between two hosts; "" if there is none."""
     if own.release != other.release:
         return f"it has ctdbpy {other.release}, and this host {own.release}; install the same package on all"
     if own.samba != other.samba and own.samba and other.samba:
@@ -106,7 +106,7 @@ def check_all(session: Session, file: ClusterFile, key_ids: Sequence[str]) -> No
 
 @contextmanager
 def _probe(lock: str) -> Iterator[str]:
-    """A locked file beside the cluster lock, which the other hosts must see and not get. "" for no file."""
+    """Lock a file beside the cluster lock. Other hosts must see it, and fail to lock it. "" for no file."""
     if not lock.startswith("/"):
         yield ""
         return

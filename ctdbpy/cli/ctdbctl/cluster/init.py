@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl cluster init`: make a cluster of hosts that have none yet.
+"""`ctdbctl cluster init`: create a cluster from unconfigured hosts.
 
-It asks, looks at all hosts and shows the files, and only then changes anything. This host gets its files
-first and loses its mark last, so the command can be repeated here whenever it is interrupted.
+It prompts, inspects all hosts and shows the files before it changes anything. This host gets its files first
+and its "unfinished" marker is removed last, so an interrupted run can always be repeated here.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ _AGAIN: Final = "cannot make the cluster; after the repair run 'ctdbctl cluster 
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What will be on all hosts."""
+    """The configuration and keys to install on all hosts."""
 
     file: ClusterFile
     keys: tuple[ClusterKey, ...]
@@ -115,7 +115,7 @@ class Setup:
 @click.option(
     "--pause-tolerance",
     metavar="SECONDS",
-    help="Pauses of hosts and network gaps up to this time cause no failover; that of a dead host takes as "
+    help="Pauses of hosts and network gaps up to this time cause no failover; a real failover takes that "
     f"much longer. Default: {PROPOSED_S} on virtual machines and bonds, else 0. Give some seconds if you "
     "will use power fencing.",
 )
@@ -148,14 +148,14 @@ def init(
     key: str | None,
     dry_run: bool,
 ) -> int:
-    """Make a new cluster: ask what it needs, check the hosts, configure and start them.
+    """Create a cluster: ask for its settings, check the hosts, configure and start them.
 
     Run it on one of the hosts, as root. Root must be able to log in on the others by ssh without a password,
-    and ctdbpy must be installed on all. On a terminal the command asks for what no option gives, and proposes
-    what it finds on the hosts. With --yes, and without a terminal, it takes these proposals.
+    and ctdbpy must be installed on all. On a terminal the command prompts for missing options, with defaults
+    detected on the hosts. With --yes, or without a terminal, it uses these defaults.
 
     Nothing is changed before all hosts are checked. If the command is interrupted later, run it again:
-    without options it goes on with the same answers. It refuses on a host that has a cluster.
+    without options it continues with the same answers. It refuses on a host that has a cluster.
     """
     paths = Paths.from_environment(os.environ)
     if os.geteuid() != 0 and not paths.test_mode:
@@ -188,7 +188,7 @@ def init(
 
 
 def _earlier(paths: Paths) -> Setup | None:
-    """What an earlier, unfinished run has written here. None if it did not come to that."""
+    """Load the files that an unfinished run wrote on this host. None if it wrote none."""
     text, keys = read_text(paths.cluster), read_keys(paths.cluster_key)
     if text is None or not keys:
         return None
@@ -197,7 +197,7 @@ def _earlier(paths: Paths) -> Setup | None:
 
 
 def _asked(session: Session, questions: Questions, paths: Paths) -> Setup:
-    """Ask for everything, and work out the files. Raises ClientError, ConfigError."""
+    """Prompt for all settings, and generate the files. Raises ClientError, ConfigError."""
     nodes = questions.nodes()
     if not any(host_has(node.address) for node in nodes):
         raise ClientError(
@@ -261,7 +261,7 @@ def _files_text(answer: Answer) -> str:
 
 
 def _make(session: Session, setup: Setup) -> None:
-    """Write the files, here first, and start the daemons. Raises ClientError; this can be repeated then."""
+    """Write the files, locally first, and start the daemons. Idempotent. Raises ClientError."""
     nodes = _this_host_last(setup.file.nodes)
     _make_directory(setup.file.lock)
     for some in (nodes[-1:], nodes[:-1]):
@@ -272,7 +272,7 @@ def _make(session: Session, setup: Setup) -> None:
 
 
 def _make_directory(lock: str) -> None:
-    """Make the directory of a lock file. All nodes see it: `check_all` has tried that."""
+    """Make the directory of a lock file. All nodes see it: `check_all` has verified that."""
     if lock.startswith("/"):
         try:
             Path(lock).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -318,7 +318,7 @@ def _outcome(session: Session, setup: Setup) -> int:
 
 
 def _insecure(connection: Connection) -> list[str]:
-    """What still has to be done to keep out hosts without the key."""
+    """The steps that are still needed to keep out hosts without the key."""
     others = [pnn for pnn in connected(Cluster(connection).nodes()) if pnn != connection.pnn]
     return list(security_notes(profiles_of(connection), connection.pnn, others))
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`ctdbctl cluster key`: make, distribute, show and replace the key that all nodes share.
 
-The key file is the only place with a secret. The daemons watch it, and take newer keys from each other over
+The key file is the only place with a secret. The daemons watch it, and fetch newer keys from each other over
 secure links. Where links are not secure, the file is copied by ssh.
 """
 
@@ -36,7 +36,7 @@ from ctdbpy.wire.cluster_keys import SECRET_BYTES, ClusterKey, keys_text, new_ke
 from ctdbpy.wire.controls import Control
 
 _VIA_S: Final = 60.0
-#: Nodes with secure links take new keys by themselves within this time.
+#: Nodes with secure links fetch new keys automatically within this time.
 _FOLLOWS_S: Final = 3.0
 
 key = group(
@@ -56,7 +56,7 @@ _via = click.option(
 @key.command("make")
 @click.pass_obj
 def make(session: Session) -> None:
-    """Make the cluster's first key, on this node alone."""
+    """Generate the cluster's first key, on this node only."""
     path = _path()
     if keys := read_keys(path):
         raise ClientError(
@@ -87,7 +87,7 @@ def make(session: Session) -> None:
 def push(session: Session, via: str | None) -> int:
     """Copy this node's key file to all other nodes.
 
-    Nodes with secure links take it by themselves. Others get it by ssh. No daemon needs a restart.
+    Nodes with secure links fetch it automatically. Others get it by ssh. No daemon needs a restart.
     """
     path = _path()
     keys = _present(path)
@@ -145,7 +145,7 @@ def status(session: Session) -> None:
 @click.option(
     "--now",
     is_flag=True,
-    help="After a theft: do not wait for missing nodes, and build all links anew, one after the other.",
+    help="For a compromised key: do not wait for missing nodes, and reconnect all links, one at a time.",
 )
 @_via
 @asks
@@ -155,7 +155,7 @@ def rotate(session: Session, now: bool, via: str | None) -> int:
 
     All nodes first get the new key beside the old one, then use it, then drop the old one. If a node is
     missing, the others wait with the old key. The missing node gets the new key when it returns, and the
-    rotation goes on by itself.
+    rotation continues automatically.
     """
     path = _path()
     with session.cluster() as found:
@@ -207,8 +207,8 @@ def _rotate(
 ) -> tuple[str, list[NodeKeys]]:
     """Wait until all nodes use the new key alone; if some are missing, until the others have it.
 
-    The leader takes the steps. Without it, as with `--now`, this function does. Returns the id of the new
-    key, and the missing nodes. The key is a later one than `wanted` if another node has begun a rotation at
+    The leader advances the rotation. If it does not, as with `--now`, this function does. Returns the new
+    key's id, and the missing nodes. The key is newer than `key_id` if another node has begun a rotation at
     the same time.
 
     Raises ClientError.
@@ -257,7 +257,7 @@ def _out_of_reach(nodes: Collection[NodeKeys], own: int) -> list[NodeKeys]:
 
 
 def _renew_links(found: Cluster) -> None:
-    """Replace all connections between nodes, one at a time. Then no secret comes from the old key."""
+    """Replace all connections between nodes, one at a time. No session key then derives from the old key."""
     connected = [node.pnn for node in keys_of(found.connection) if node.is_connected]
     for pnn in connected:
         for other in connected:
@@ -297,7 +297,7 @@ def _write(path: Path, keys: tuple[ClusterKey, ...]) -> None:
 def _carry(
     node: NodeKeys, path: Path, keys: tuple[ClusterKey, ...], via: str | None
 ) -> tuple[int, str] | None:
-    """Write the file on another host, completely or not at all. Returns the node and what went wrong."""
+    """Write the file atomically on another host. On failure, returns the pnn and the error."""
     draft, name, directory = (
         shlex.quote(str(each)) for each in (f"{path}.{os.getpid()}.part", path, path.parent)
     )
@@ -327,7 +327,7 @@ def _carry(
 
 
 def _wait(found: Cluster, ids: tuple[str, ...], limit_s: float) -> None:
-    """Give nodes with secure links the time to take the keys."""
+    """Give nodes with secure links time to fetch the keys."""
     end_s = time.monotonic() + limit_s
 
     def look() -> bool | None:
@@ -337,7 +337,7 @@ def _wait(found: Cluster, ids: tuple[str, ...], limit_s: float) -> None:
 
 
 def _from_files() -> list[NodeKeys]:
-    """The other nodes, by this host's configuration: no daemon runs here."""
+    """The other nodes, from this host's configuration. Used when no local daemon runs."""
     nodes = load(Paths.from_environment(os.environ)).nodes
     return [
         NodeKeys(node.pnn, node.address, False, False)

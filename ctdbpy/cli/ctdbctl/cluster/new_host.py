@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl cluster new-host`: one step of `cluster init` on a host. Standard input has the order as JSON.
+"""`ctdbctl cluster new-host`: one step of `cluster init` on a host. Standard input has the request as JSON.
 
-    {"do": "look"}                                  what the host has to say about itself
-    {"do": "check", "text", "key_ids", "probe"}     why it cannot be a node, if it cannot
-    {"do": "store", "text", "keys"}                 write the files; from here on the host is marked
+    {"do": "look"}                                  report facts about the host
+    {"do": "check", "text", "key_ids", "probe"}     list problems that keep it from being a node
+    {"do": "store", "text", "keys"}                 write the files, and the "unfinished" marker
     {"do": "start"}                                 start the daemon, now and at each boot
-    {"do": "finish"}                                remove the mark: the cluster works
+    {"do": "finish"}                                remove the marker: the cluster works
 
-Each step can be repeated. The mark tells a later run that it may replace the files of an unfinished one.
+Each step is idempotent. The marker tells a later run that it may replace the files of an unfinished one.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ def new_host() -> None:
 
 
 def _store(paths: Paths, text: str, keys: str) -> None:
-    """Write the files. A daemon that an unfinished run has started with others is stopped first."""
+    """Write the files. First stop a daemon that an unfinished run started with different files."""
     wanted = Wanted(text, tuple(key.id for key in parse_keys(keys, "the new key")))
     if has_files(paths, wanted):
         return
@@ -87,7 +87,7 @@ def _store(paths: Paths, text: str, keys: str) -> None:
     paths.cluster.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     replace_file(mark_path(paths), _MARK.encode(), _FILE_MODE)
     _stop(paths)
-    # What nodes agreed on in the unfinished cluster would bind them in this one.
+    # The quorum configuration of the unfinished cluster would otherwise apply to the new one.
     for old in (*paths.state.glob("quorum.*"), *paths.persistent.glob("ctdb.tdb.*")):
         old.unlink(missing_ok=True)
     replace_file(paths.cluster_key, keys.encode(), MODE)
@@ -95,18 +95,18 @@ def _store(paths: Paths, text: str, keys: str) -> None:
 
 
 def _stop(paths: Paths) -> None:
-    """Stop the daemon if it runs, and wait for its end."""
+    """Stop the daemon if it runs, and wait for it to exit."""
     try:
         with Connection(paths.socket) as connection:
             process = os.pidfd_open(connection.control(Control.GET_PID).status)
-            # It may end before it answers.
+            # It may exit before it answers.
             with suppress(CtdbpyError):
                 connection.control(Control.SHUTDOWN)
     except (NoDaemon, ProcessLookupError):
         return
     with open(process, "rb", buffering=0):
         if not select.select([process], [], [], _STOP_LIMIT_S)[0]:
-            raise ClientError(f"the daemon does not end within {_STOP_LIMIT_S:g} s; stop it, and try again")
+            raise ClientError(f"the daemon does not exit within {_STOP_LIMIT_S:g} s; stop it, and try again")
 
 
 def _start(paths: Paths) -> None:
@@ -124,7 +124,7 @@ def _start(paths: Paths) -> None:
 
 
 def _last_words() -> str:
-    """What the daemon said last, from the journal."""
+    """The daemon's last log lines, from the journal."""
     try:
         said = subprocess.run(
             ["journalctl", "--unit=ctdbpyd", "--identifier=ctdbpyd", "--output=cat", "--lines=3", "--quiet"],

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The questions of `ctdbctl cluster init`. Each is asked only if no option answers it.
 
-On a terminal each question comes with a proposal. Elsewhere, and with --yes, the proposal is the answer.
+On a terminal each question has a default. Without a terminal, or with --yes, the default is used.
 """
 
 from __future__ import annotations
@@ -62,12 +62,12 @@ class Questions:
         self._own = own
         self._given = given
         self._can_ask = not session.is_sure and sys.stdin.isatty() and sys.stderr.isatty()
-        #: True if a person has answered a question.
+        #: True if the user has answered a question.
         self.has_asked = False
         self._options: list[str] = []
 
     def command(self) -> str:
-        """The command line with which nothing has to be asked."""
+        """The command line that repeats these answers without prompts."""
         return shlex.join(["ctdbctl", "cluster", "init", *self._options])
 
     def nodes(self) -> list[NewNode]:
@@ -93,7 +93,7 @@ class Questions:
         return nodes
 
     def answers(self, nodes: Sequence[NewNode], reports: Sequence[HostReport]) -> Answers:
-        """Everything else that is in the cluster file."""
+        """Prompt for the other settings of the cluster file."""
         addresses = self._several(
             self._given.addresses, "Public addresses for clients, such as 192.0.2.11/24", "--address"
         )
@@ -118,7 +118,7 @@ class Questions:
         return Answers(addresses, interfaces, lock, self._given.quorum or "", tolerance_s, driver)
 
     def _storage_driver(self, nodes: Sequence[NewNode]) -> str:
-        """The setting `storage driver`. It evicts nodes and needs a key, so only a person chooses it."""
+        """The setting `storage driver`. It evicts nodes and needs a key, so it is never a default."""
         driver = self._given.storage_driver
         if driver is None and len(nodes) > 1 and (proposal := fitting_driver()):
             click.echo(f"note: {failover_cost(None, '')}", err=True)
@@ -154,7 +154,7 @@ class Questions:
         return seconds if seconds or is_decided else None
 
     def key(self) -> str:
-        """The file with the key, "" for the one that is here, or a new one."""
+        """The path of the key file; "" to use this host's key, or a new one."""
         key = self._given.key
         if key:
             self._options += ["--key", key]
@@ -167,7 +167,7 @@ class Questions:
         return tuple(word for word in words if word != NONE)
 
     def _ask(self, question: str, proposal: str | None = None) -> str:
-        """The answer. Raises ClientError if nobody can be asked and there is no proposal."""
+        """Prompt for a value. Raises ClientError if prompting is impossible and there is no default."""
         if not self._can_ask:
             if proposal is None:
                 raise ClientError(f"cannot go on without an answer: {question}")

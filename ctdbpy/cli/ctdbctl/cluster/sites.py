@@ -15,7 +15,7 @@ from ctdbpy.client import sites
 @cluster.command("sites")
 @answers
 def list_sites(session: Session) -> Answer:
-    """Show the sites: which is the main one, which nodes can be reached, and how far away they are."""
+    """Show the sites: which is the main one, which nodes can be reached, and their RTT."""
     with session.cluster() as nodes:
         known = sites.sites_of(nodes)
     rows = [
@@ -38,9 +38,9 @@ def list_sites(session: Session) -> Answer:
 def promote(session: Session, name: str) -> None:
     """Make a remote site the main site.
 
-    If the main site is lost for good, make sure that its nodes are off, and run this on a node of SITE. Its
+    If the main site is lost permanently, make sure its nodes are off, and run this on a node of SITE. Its
     last transactions may be missing. If its nodes come back, they become remote nodes and get the databases
-    of SITE. While all nodes serve, this moves the main site without a loss; that is the way back, too.
+    of SITE. While all nodes serve, this moves the main site without data loss. Use that to fail back.
     """
     with session.cluster() as nodes:
         known = sites.sites_of(nodes)
@@ -58,7 +58,7 @@ def promote(session: Session, name: str) -> None:
 def _warning(main: sites.Site, site: sites.Site) -> str:
     missing = ", ".join(str(pnn) for pnn in main.nodes if pnn not in main.reached)
     if not missing:
-        return f"clients will connect anew, and '{main.name}' will serve only while it reaches '{site.name}'"
+        return f"clients will reconnect, and '{main.name}' will serve only while it reaches '{site.name}'"
     return (
         f"'{site.name}' will go on without node {missing} of '{main.name}'. Passwords, shares and ids "
         "that were changed there and did not arrive here are lost, and so are the locks of clients there. If "

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl config apply`: bring a cluster file to every node.
+"""`ctdbctl config apply`: distribute a cluster file to every node.
 
-First all nodes check the file, then all store it, then all use what needs no restart.
+First all nodes check the file, then all store it, then all apply the changes that need no restart.
 """
 
 from __future__ import annotations
@@ -158,7 +158,7 @@ def _outcome(kept: Collection[int], fresh: Collection[int], restarts: Mapping[in
     return "".join(f"{line}\n" for line in lines)
 
 
-# -- other ways to a node -----------------------------------------------------------------------------
+# -- storing it locally or by ssh ---------------------------------------------------------------------
 
 
 def _keep_here(session: Session, text: str, source: Path) -> int:
@@ -180,7 +180,7 @@ def _keep_here(session: Session, text: str, source: Path) -> int:
 
 
 def _keep_there(cluster: Cluster, pnn: int, text: str, why: str, via: str | None) -> list[str]:
-    """Log in on a node, and store the file there as its administrator. Returns what went wrong."""
+    """Log in on a node, and store the file there as its administrator. Returns the errors."""
     address = next(node.address.host for node in cluster.nodes() if node.pnn == pnn)
     carrier = shlex.split(via.format(address=address, name=pnn)) if via else [*login(), address]
     try:
@@ -196,7 +196,7 @@ def _keep_there(cluster: Cluster, pnn: int, text: str, why: str, via: str | None
 
 
 def _bring(via: str, pnn: int, wanted: ClusterFile, text: str, paths: Paths) -> list[str]:
-    """Write the file on a node without a daemon, completely or not at all. Returns what went wrong."""
+    """Write the file on a node without a daemon, atomically. Returns the errors."""
     node = wanted.node(pnn)
     assert node is not None, "only nodes of the file are absent"
     path, directory = shlex.quote(str(paths.cluster)), shlex.quote(str(paths.cluster.parent))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl config check`, between nodes: different configurations, missing links, clocks that differ."""
+"""The cluster-wide part of `ctdbctl config check`: configuration drift, missing links, clock skew."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ from ctdbpy.wire.structures import (
 
 
 def facts_running(connection: Connection) -> dict[str, str]:
-    """What the daemon of this node runs with. Raises ClientError."""
+    """The running configuration of the local daemon. Raises ClientError."""
     reply = connection.control(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.READ))
     if reply.status != 0:
         raise ClientError("cannot ask for the configuration: the daemon of this node is not ctdbpyd")
@@ -56,7 +56,7 @@ def facts_running(connection: Connection) -> dict[str, str]:
 def check_cluster(
     session: Session, paths: Paths, file: Path | None, said: Collection[Finding]
 ) -> list[Finding]:
-    """Ask all nodes, if a daemon runs here. Findings that are already in `said` are left out."""
+    """Ask all nodes, if a daemon runs here. Findings that are already in `reported` are left out."""
     request = ConfigurationRequest(ConfigurationAction.READ)
     if file is not None and file.is_file():
         try:
@@ -84,7 +84,7 @@ def check_cluster(
 
 
 def link_notes(session: Session, paths: Paths) -> list[str]:
-    """What an administrator should know about the links between the nodes."""
+    """Notes about the security of the links between the nodes."""
     try:
         with closing(session.connect()) as connection:
             profiles = profiles_of(connection)

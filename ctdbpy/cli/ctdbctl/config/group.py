@@ -45,13 +45,13 @@ config = group(
 
 @config.command("show")
 @click.option(
-    "--running", is_flag=True, help="Show the settings that this node's daemon runs with, one on a line."
+    "--running", is_flag=True, help="Show the settings that this node's daemon runs with, one per line."
 )
 @click.pass_obj
 def show(session: Session, running: bool) -> None:
-    """Show this node's configuration as a cluster file. JSON has the single settings as well."""
+    """Show this node's configuration as a cluster file. JSON has the individual settings as well."""
     if session.api:
-        # The API has no files, only what the daemon runs with.
+        # The API has no files, only the running configuration.
         session.show(dict(sorted(session.run(commands.show).settings.items())), facts_text)
         return
     if running:
@@ -70,12 +70,12 @@ def show(session: Session, running: bool) -> None:
 @click.option("--local", is_flag=True, help="Check this host only, and ask no daemon.")
 @click.pass_obj
 def check(session: Session, file: Path | None, local: bool) -> int:
-    """Look for mistakes: in the files, on this host, and between the nodes. Nothing is changed.
+    """Check for errors: in the files, on this host, and between the nodes. Nothing is changed.
 
-    FILE is a cluster file, or a directory with upstream's files, to check in place of the present
+    FILE is a cluster file, or a directory with upstream's files, to check in place of the current
     configuration. If the daemon of this node runs, every node is asked, too: whether its files are the same,
     whether FILE is valid there, whether the nodes reach each other, and whether their clocks agree. The exit
-    code is 1 if there is a mistake.
+    code is 1 if there is an error.
     """
     paths = _paths()
     if file is not None and (file / paths.cluster.name).is_file() and not (file / "nodes").exists():
@@ -112,7 +112,7 @@ def check(session: Session, file: Path | None, local: bool) -> int:
 @click.option("-o", "--output", type=_FILE, help="Write to this file. It must not exist yet.")
 @click.pass_obj
 def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], output: Path | None) -> int:
-    """Convert upstream's files into a cluster file that means the same.
+    """Convert upstream's files into an equivalent cluster file.
 
     DIRECTORY has upstream's files; the default is /etc/ctdb. The node's own settings in them (addresses,
     capabilities) are used for all nodes, unless --node gives the files of each node. The exit code is 1 if a
@@ -173,10 +173,10 @@ def apply(
     this_node: bool,
     rollback_after: int,
 ) -> int:
-    """Copy FILE to every node as its cluster file, and use what needs no restart.
+    """Copy FILE to every node as its cluster file, and apply the changes that need no restart.
 
-    The default for FILE is this node's own cluster file. All nodes check it first. If one of them finds a
-    mistake, nothing is changed on any node. Changes of nodes, public addresses, tunables, the log level and
+    The default for FILE is this node's own cluster file. All nodes check it first. If one of them finds an
+    error, nothing is changed on any node. Changes of nodes, public addresses, tunables, the log level and
     options of event scripts take effect at once. The command lists what needs a restart.
 
     If the cluster does not serve as before after the change, or if this command is interrupted, the nodes

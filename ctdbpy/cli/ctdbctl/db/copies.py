@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl db accept-stale`, `kept` and `dismiss`: decisions about copies of databases."""
+"""`ctdbctl db accept-stale`, `kept` and `dismiss`. A kept copy is a replaced database, saved as a file."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.store.kept_copies import database_of
 from ctdbpy.wire.controls import Control, decode_reply
 
-#: How long to wait for an election that is under way.
+#: How long to wait for an election that is in progress.
 _LEADER_WAIT_S: Final = 5.0
 
 
@@ -24,9 +24,9 @@ _LEADER_WAIT_S: Final = 5.0
 @asks
 @click.pass_obj
 def accept_stale(session: Session) -> None:
-    """Let the cluster serve although a node that is away may have newer persistent databases.
+    """Let the cluster serve although an absent node may have newer persistent databases.
 
-    If that node returns with other changes than the cluster has made meanwhile, its copies are kept as files.
+    If that node returns and its databases have diverged from the cluster's, its copies are kept as files.
     """
     session.confirm("users, passwords and shares that were changed last may be missing")
     with session.cluster() as cluster:
@@ -55,7 +55,7 @@ def kept(session: Session) -> Answer:
 def dismiss(session: Session, name: str, node: int | None) -> None:
     """Stop reporting the kept copies of DB, or of all databases, on the connected nodes.
 
-    The files stay, and their names get the ending `.dismissed`. Delete them when you no longer need them.
+    The files stay, and their names get the suffix `.dismissed`. Delete them when you no longer need them.
     """
     with session.cluster() as cluster:
         only = None if node is None else target(cluster.connection, node)
@@ -69,7 +69,7 @@ def dismiss(session: Session, name: str, node: int | None) -> None:
 
 
 def _kept(cluster: Cluster) -> list[tuple[int, str]]:
-    """Node and path of each kept copy. ctdbd and earlier releases refuse the question, and keep none."""
+    """Node and path of each kept copy. ctdbd and earlier releases reject the control, and keep none."""
     replies = cluster.connection.controls(Control.GET_KEPT_COPIES, nodes=connected(cluster.nodes()))
     return [
         (pnn, path)

@@ -49,7 +49,7 @@ def seqnum(session: Session, database: str, node: int | None) -> commands.Sequen
 @about_node
 @answers
 def statistics(session: Session, database: str, node: int | None) -> Answer:
-    """Show what a node has counted for a database, and its hot records."""
+    """Show a node's counters for a database, and its hot records."""
     from ctdbpy.cli.ctdbctl.node.counters import flat
 
     found = session.run(commands.statistics, database=database, node=node)
@@ -77,7 +77,7 @@ def hot(session: Session, database: str, node: int | None) -> Answer:
 @click.argument("kind", type=click.Choice(tuple(commands.KINDS)), default="volatile")
 @click.pass_obj
 def attach(session: Session, name: str, kind: str) -> None:
-    """Attach a database on every node, making it if it is not there."""
+    """Attach a database on every node, creating it if necessary."""
     done = session.run(commands.attach, database=name, kind=kind).done
     session.done(done, name=name, id=f"0x{db_id_of(name):08x}")
 
@@ -139,7 +139,7 @@ def thaw(session: Session, database: str, node: int | None) -> None:
 
 @db.command("vacuum")
 @a_database
-@click.option("--full", is_flag=True, help="Look at every record, not only at those noted as deleted.")
+@click.option("--full", is_flag=True, help="Scan all records, not only those queued for deletion.")
 @about_node
 @click.pass_obj
 def vacuum(session: Session, database: str, full: bool, node: int | None) -> None:

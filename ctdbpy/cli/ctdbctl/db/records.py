@@ -176,7 +176,7 @@ def push(session: Session, database: str, key: str, value: str, nul: bool) -> No
 
 
 def data_of(text: str, *, nul: bool = False) -> bytes:
-    """Bytes from the command line."""
+    """Parse a key or value: text, or 0x and hexadecimal digits."""
     if text.startswith("0x"):
         try:
             data = bytes.fromhex(text[2:])
@@ -200,7 +200,7 @@ def _bytes_of(character: str) -> str:
 
 
 def record_answer(key: bytes, header: RecordHeader, value: bytes) -> dict[str, Any]:
-    """A record as data."""
+    """A record as JSON fields."""
     flags = [flag.name for flag in RecordFlag if header.flags & flag]
     return {
         "key": escaped(key),

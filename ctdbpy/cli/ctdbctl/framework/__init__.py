@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What all commands of `ctdbctl` use: options, the connection, output."""
+"""Shared by all commands of `ctdbctl`: options, the connection, output."""

@@ -2,10 +2,10 @@
 """Building blocks for commands: groups, common options, and decorators that print a command's answer.
 
     @node.command("uptime")
-    @about_node
-    @answers
+    @node_option
+    @prints_result
     def uptime(session: Session, node: int | None) -> Running:
-        '''Show since when a node's daemon runs.'''
+        '''Show when a node's daemon started.'''
         with session.cluster() as cluster:
             return nodes.uptime(cluster, node=node)
 
@@ -70,7 +70,7 @@ NODE: Final = NodeType()
 
 
 class FormerlyN(click.Option):
-    """An option that is not about a node, and that scripts may still give as -n. Help does not show -n."""
+    """An option with -n as a hidden alias for old scripts. Elsewhere -n means --node."""
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
         record = super().get_help_record(ctx)
@@ -84,14 +84,14 @@ class Command(click.Command):
         super().__init__(*args, **kwargs)
         self.params += [
             click.Option(
-                ["--json"], is_flag=True, expose_value=False, callback=_set("as_json"), help="Answer in JSON."
+                ["--json"], is_flag=True, expose_value=False, callback=_set("as_json"), help="Print JSON."
             ),
             click.Option(
                 ["--only"],
                 metavar="FIELD",
                 expose_value=False,
                 callback=_set("only"),
-                help="Print only this field of the answer, one value on a line.",
+                help="Print only this field of the answer, one value per line.",
             ),
         ]
 
@@ -102,11 +102,11 @@ class Command(click.Command):
 
 
 class Group(click.Group):
-    """A group of such commands.
+    """A group of commands that have --json and --only.
 
-    parts: Modules that add commands to the group when they are imported.
-    first: The sections at the top of the help: title -> names of commands.
-    aliases: Old name -> present name. Old names still work.
+    modules: Modules that add commands to the group when they are imported.
+    sections: The sections at the top of the help: title -> names of commands.
+    aliases: Old name -> current name. Old names still work.
     """
 
     command_class = Command
@@ -204,7 +204,7 @@ def answers(function: Callable[Concatenate[Session, _P], Answer | Typed]) -> Cal
 
 def _set(field: str) -> Callable[[click.Context, click.Parameter, Any], None]:
     def note(context: click.Context, _param: click.Parameter, value: Any) -> None:
-        # The option may stand before or after the command. The place where it is missing must not reset it.
+        # The option may come before or after the command. Its absence in one place must not reset it.
         if value is not None and value is not False:
             setattr(context.find_object(Session), field, value)
 
@@ -219,7 +219,7 @@ def asks(function: _F) -> _F:
         is_flag=True,
         expose_value=False,
         callback=_set("is_sure"),
-        help="Do it without asking.",
+        help="Do not ask for confirmation.",
     )
     return option(function)
 
@@ -231,7 +231,7 @@ def waits(function: _F) -> _F:
         default=None,
         expose_value=False,
         callback=_set_wait,
-        help="The command waits for the end. --wait prints what it waits for; --no-wait returns at once.",
+        help="The command waits by default. --wait also prints its progress; --no-wait returns at once.",
     )
     return option(function)
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Completions for the shell: nodes, addresses, databases, event scripts.
 
-The daemon has PATIENCE_S to answer. If anything fails, nothing is offered, and no error is printed.
+Requests to the daemon have a short timeout. If anything fails, nothing is offered, and no error is printed.
 """
 
 from __future__ import annotations

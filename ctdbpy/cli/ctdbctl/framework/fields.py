@@ -2,7 +2,7 @@
 """The rules for fields in JSON answers, the same for all commands.
 
 A node has the fields `node` (its number) and `name`. A time is `at`, or a field that ends with `_at`, in ISO
-8601 and UTC. A yes or no is true or false. Fields of older releases stay beside these.
+8601 and UTC. Flags are booleans. Fields of older releases are kept as well.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ctdbpy.wire.names import with_node_names
 _NODE: Final = ("node", "pnn")
 #: Fields with the number of another node.
 _OTHERS: Final = ("leader", "led_by", "told_by", "lmaster", "dmaster", "held_by")
-#: Old fields with a time, in ISO 8601 or in seconds since 1970 -> the present fields.
+#: Old fields with a time, in ISO 8601 or in seconds since 1970 -> the current fields.
 _MOMENTS: Final = {
     "time": "at",
     "since": "since_at",
@@ -32,7 +32,7 @@ _MOMENTS: Final = {
     "statistics_start_time": "started_at",
     "statistics_current_time": "now_at",
 }
-#: Old fields with 0 or 1 -> the present fields.
+#: Old fields with 0 or 1 -> the current fields.
 _TRUTHS: Final = {"frozen": "is_frozen", "recovering": "is_recovering"}
 
 

@@ -17,9 +17,9 @@ from typing import IO, Final
 from ctdbpy.config.parsing.addresses import host_has
 from ctdbpy.errors import ClientError
 
-#: Stands for this host, in place of an address.
+#: The address value that means this host.
 HERE: Final = ""
-#: A host that has not answered by then counts as one that hangs.
+#: A host that has not answered by then is considered hung.
 LOOK_LIMIT_S: Final = 60.0
 #: For changes: databases are sent, written and synced.
 CHANGE_LIMIT_S: Final = 3600.0
@@ -28,10 +28,10 @@ _ADD_KEY: Final = (
     "root must be able to log in there without a password: add a public key of this host's root "
     "(~/.ssh/*.pub) to root's ~/.ssh/authorized_keys there"
 )
-#: What ssh, or the shell on the other host, says when it cannot run the command there, and the repair.
+#: Error messages of ssh or of the remote shell, each with its fix.
 _REPAIRS: Final = (
     ("Permission denied", _ADD_KEY),
-    ("IDENTIFICATION HAS CHANGED", "if the host was installed anew, run 'ssh-keygen -R {address}' here"),
+    ("IDENTIFICATION HAS CHANGED", "if the host was reinstalled, run 'ssh-keygen -R {address}' here"),
     ("Host key verification failed", "run 'ssh {address} true' here once, and confirm the host's key"),
     ("Connection refused", "start sshd there (Debian: package openssh-server)"),
     ("timed out", "is the host on, and does its firewall let ssh through?"),
@@ -44,7 +44,7 @@ _REPAIRS: Final = (
 def ask_there(
     address: str, words: list[str], stdin: IO[bytes] | None = None, *, limit_s: float = LOOK_LIMIT_S
 ) -> dict[str, object]:
-    """Run `ctdbctl` with these words on a host, and return its JSON answer. Raises ClientError."""
+    """Run `ctdbctl` with these arguments on a host, and return its JSON answer. Raises ClientError."""
     with in_memory() as answer:
         run_there(address, words, stdin=stdin, stdout=answer, limit_s=limit_s)
         answer.seek(0)
@@ -58,7 +58,7 @@ def ask_there(
 def run_there(
     address: str, words: list[str], *, stdin: IO[bytes] | None = None, stdout: IO[bytes], limit_s: float
 ) -> None:
-    """Run `ctdbctl` with these words on the host with this address; HERE is this host. Raises ClientError."""
+    """Run `ctdbctl` with these arguments on the host at `address`, or LOCAL. Raises ClientError."""
     if address == HERE or host_has(address):
         argv = [sys.executable, "-P", "-m", "ctdbpy.cli", *words]
     else:
@@ -75,7 +75,7 @@ def run_there(
         try:
             code = process.wait(limit_s)
         except subprocess.TimeoutExpired:
-            # Do not wait for its end: it may hang in the kernel.
+            # Do not wait for it to exit: it may hang in the kernel.
             process.kill()
             raise ClientError(f"no answer in {limit_s:g} s") from None
         if code != 0:
@@ -85,7 +85,7 @@ def run_there(
 
 
 def error_in(said: str, address: str) -> str:
-    """The error in what a command printed on a host. If the login failed, with its repair."""
+    """Extract the error from a remote command's stderr. Add the fix if the login failed."""
     lines = [line.strip() for line in said.split("\n") if line.strip()]
     own = [number for number, line in enumerate(lines) if line.startswith("ctdbctl: ")]
     if own:  # It may have several lines.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Numbers with units as command lines take them: `300`, `15s`, `5min`, `yes`."""
+"""Parses command-line numbers with units: `300`, `15s`, `5min`, `yes`."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ _MOST: Final = 2**32 - 1
 
 
 def parse(text: str, unit: str, cannot: str) -> int:
-    """Parse a number of this unit. Raises a ClientError whose text begins with `cannot`."""
+    """Parse a number of this unit. Raises a ClientError whose text begins with `prefix`."""
     try:
         number = whole_number(text, unit)
     except Invalid as error:
         raise ClientError(f"{cannot}: {error}") from None
     if number > _MOST:
-        raise ClientError(f"{cannot}: the most is {_MOST}")
+        raise ClientError(f"{cannot}: the maximum is {_MOST}")
     return number
 
 
 class Seconds(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 has none
-    """A time; the command gets whole seconds, at least one."""
+    """A duration; the command gets whole seconds, at least one."""
 
     name = "time"
 
@@ -34,11 +34,11 @@ class Seconds(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 ha
         if isinstance(value, int):
             return value
         try:
-            number = parse(value, "s", f"{value!r} will not do")
+            number = parse(value, "s", f"{value!r} is not valid")
         except ClientError as error:
             self.fail(str(error), param, ctx)
         if not number:
-            self.fail("the least is 1 s", param, ctx)
+            self.fail("the minimum is 1 s", param, ctx)
         return number
 
 

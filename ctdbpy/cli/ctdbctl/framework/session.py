@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What every command uses: the connection to the daemon, output, confirmation and progress."""
+"""The context of a command: the connection to the daemon, output, confirmation and progress."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 _P = ParamSpec("_P")
 _A = TypeVar("_A", bound=Answer)
 
-#: Ample: a daemon that serves answers at once, and a recovery takes far less than this.
+#: Generous: a working daemon answers at once, and a recovery takes far less than this.
 TIMEOUT_S: Final = 10.0
-#: A command that changes something gives up after this time.
+#: The timeout of commands that change something.
 WAIT_S: Final = 120.0
 
 _COLOURS: Final = {"OK": "green", "yes": "green", "NORMAL": "green"}
@@ -54,10 +54,10 @@ class Session:
     names: Mapping[int, str] = field(default_factory=dict)
     #: True if several answers follow each other. In JSON each of them is one line.
     is_compact: bool = False
-    #: Hosts whose API is asked in place of the daemon of this node, and the file with the credentials for it.
+    #: With --api: the hosts to query instead of the local daemon, and the credentials file.
     api: Sequence[str] = ()
     credentials: str | None = None
-    #: Set while a command is repeated: gets its answers and texts in place of the terminal.
+    #: With --watch: receives each answer and its text, which are then not printed.
     watch: Callable[[Mapping[str, Any], str], None] | None = None
     #: True once an answer, or its beginning, has been printed.
     has_answered: bool = False
@@ -78,7 +78,7 @@ class Session:
     def find_node(self, name: str) -> int:
         """The number of the node with this name. Raises ClientError."""
         if self.api:
-            # Imported here because most commands do without it.
+            # Imported here because most commands do not need it.
             from ctdbpy.admin.commands import nodes
 
             known = {each.node: each.name or "" for each in self.run(nodes.list_).nodes}
@@ -90,7 +90,7 @@ class Session:
             return find_node(connection, name)
 
     def named(self, text: str) -> str:
-        """Add the names of nodes after their numbers, in a text for people."""
+        """Add the names of nodes after their numbers, in a human-readable message."""
         return with_node_names(text, self.names)
 
     @contextmanager
@@ -112,7 +112,7 @@ class Session:
         return self.client().call(command, *args, **kwargs)
 
     def client(self) -> Client:
-        """The connection to the API, the same one until `close`. Raises ClientError."""
+        """The connection to the API, reused until `close`. Raises ClientError."""
         if self._client is None:
             # Imported here because it loads gRPC.
             from ctdbpy.admin.remote.blocking import Client
@@ -158,19 +158,19 @@ class Session:
             click.echo(json.dumps({"error": text, "exit_code": exit_code}))
 
     def done(self, text: str, **facts: object) -> None:
-        """Print that something has been done."""
+        """Print a success message. JSON output has the extra fields as well."""
         self.clear_progress()
         self.show({"done": text, **facts}, lambda answer: f"{answer['done']}\n")
 
     def tell(self, done: Answer) -> None:
-        """Print what a command has done."""
+        """Print the result of a command that changed something."""
         facts = {name: value for name, value in record_of(done).items() if value is not None}
         self.done(facts.pop("done"), **facts)
 
     def confirm(self, what: str) -> None:
-        """Ask the user whether to go on, unless --yes is given.
+        """Ask the user whether to continue, unless --yes is given.
 
-        Without a terminal nobody can answer: raises ClientError. The answer "no" ends the program.
+        Raises ClientError if there is no terminal. The answer "no" aborts the program.
         """
         if self.is_sure:
             return
@@ -215,7 +215,7 @@ def terminal_width(descriptor: int | None = None) -> int | None:
 
 
 def paint(column: str, text: str) -> str:
-    """Colour words about states, if the output is a terminal and NO_COLOR is not set."""
+    """Colour a state cell, if the output is a terminal and NO_COLOR is not set."""
     if column not in _PAINTED or "NO_COLOR" in os.environ or terminal_width() is None:
         return text
     return click.style(text, fg=_COLOURS.get(text, "red"))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Answers as text: facts line by line, lists as tables that fit the terminal. Nothing here prints."""
+"""Formats answers: one line per field, lists as tables that fit the terminal. Nothing here prints."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from ctdbpy.wire.names import printable
 
-#: Shown for what is not known or not there.
+#: Shown for an unknown or empty value.
 NOTHING: Final = "-"
 _GAP: Final = "  "
 #: A column is not made narrower than this.
@@ -33,7 +33,7 @@ def text_of(answer: Mapping[str, Any], width: int | None = None, paint: Paint = 
 
 
 def facts_text(facts: Mapping[str, Any], paint: Paint = plain) -> str:
-    """One line for each fact, with aligned values."""
+    """One line for each field, with aligned values."""
     if not facts:
         return ""
     widest = max(len(name) for name in facts) + 1
@@ -68,7 +68,7 @@ def table_text(rows: Sequence[Mapping[str, Any]], width: int | None = None, pain
 
 
 def cell(value: object) -> str:
-    """A value as text for people."""
+    """Format a value for display."""
     match value:
         case None | "":
             return NOTHING
@@ -87,7 +87,7 @@ def cell(value: object) -> str:
 
 
 def span(seconds: float) -> str:
-    """A length of time, in its two largest units."""
+    """Format a duration in its two largest units."""
     whole = max(0, int(seconds))
     units = (("d", 86400), ("h", 3600), ("min", 60), ("s", 1))
     for number, (unit, size) in enumerate(units):
@@ -109,7 +109,7 @@ def _is_rows(value: object) -> bool:
 
 
 def _fit(widths: list[int], width: int | None) -> None:
-    """Make the widest columns narrower until a line fits, or nothing more can be taken away."""
+    """Make the widest columns narrower until a line fits, or all have the minimum width."""
     if width is None:
         return
     while sum(widths) + len(_GAP) * (len(widths) - 1) > width:

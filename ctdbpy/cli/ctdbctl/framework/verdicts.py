@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How commands show the findings of a verdict about the cluster."""
+"""Formats the findings (problems) of a verdict, the cluster's health status."""
 
 from __future__ import annotations
 

@@ -18,16 +18,16 @@ INTERVAL_S: Final = 1.0
 
 T = TypeVar("T", bound=Hashable)
 
-#: Fields that change although nothing happens.
+#: Fields that change with time alone.
 _CLOCKS: Final = frozenset({"seconds", "taken_back_s", "now", "now_at", "began"})
 _CLEAR: Final = "\x1b[H\x1b[2J"
 
 
 def repeat(session: Session, look: Callable[[], object]) -> int:
-    """Run `look` again and again until Ctrl-C. Its answers arrive through `session.watch`.
+    """Call `poll` repeatedly until Ctrl-C. Its answers arrive through `session.watch`.
 
     On a terminal each answer replaces the one before. Elsewhere changed answers follow each other, in JSON
-    one on a line. If the daemon does not answer, the reason is printed in place of an answer.
+    one per line. If the daemon does not answer, the reason is printed in place of an answer.
     """
     page = _Page(is_live=terminal_width() is not None and not session.as_json and not session.only)
     session.watch = page.take
@@ -42,7 +42,7 @@ def follow(
     tell: Callable[[Sequence[T]], object],
     known: Sequence[T],
 ) -> None:
-    """Run `look` again and again until Ctrl-C, and give new entries to `tell`."""
+    """Call `poll` repeatedly until Ctrl-C, and pass new entries to `on_new`."""
     session.is_compact = True
     seen = set(known)
     troubles: list[str] = []
@@ -86,7 +86,7 @@ class _Page:
         self._shown: object = None
 
     def take(self, answer: Mapping[str, Any], text: str) -> None:
-        """Show an answer. Elsewhere than on a terminal, only if it has changed."""
+        """Show an answer. Without a terminal, skip it if it has not changed."""
         if self._is_live:
             clock = time.strftime("%H:%M:%S")
             click.echo(f"{_CLEAR}{clock}  (Ctrl-C ends)\n\n{text}", nl=False)

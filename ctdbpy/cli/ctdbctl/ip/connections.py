@@ -25,7 +25,7 @@ _PAIR = "[CLIENT:PORT ADDRESS:PORT]"
 @about_node
 @answers
 def connections(session: Session, address: str, port: int, node: int | None) -> commands.Connections:
-    """Show clients' connections to an address. The next node that serves it has to wake them."""
+    """Show clients' connections to an address. The node that takes it over sends them tickle ACKs."""
     return session.run(commands.connections, address=address, port=port, node=node)
 
 
@@ -34,7 +34,7 @@ def connections(session: Session, address: str, port: int, node: int | None) -> 
 @about_node
 @click.pass_obj
 def connection_add(session: Session, ends: tuple[str, ...], node: int | None) -> None:
-    """Add a connection that the next node has to wake. Without arguments, read them from stdin."""
+    """Add a connection to the tickle list. Without arguments, read them from stdin."""
     session.tell(session.run(commands.connection_add, connections=_connections(ends), node=node))
 
 
@@ -43,7 +43,7 @@ def connection_add(session: Session, ends: tuple[str, ...], node: int | None) ->
 @about_node
 @click.pass_obj
 def connection_delete(session: Session, ends: tuple[str, ...], node: int | None) -> None:
-    """Delete a connection that the next node has to wake. Without arguments, read them from stdin."""
+    """Delete a connection from the tickle list. Without arguments, read them from stdin."""
     session.tell(session.run(commands.connection_delete, connections=_connections(ends), node=node))
 
 
@@ -51,7 +51,7 @@ def connection_delete(session: Session, ends: tuple[str, ...], node: int | None)
 @click.argument("ends", nargs=-1, metavar="[FROM:PORT TO:PORT]")
 @click.pass_obj
 def wake(session: Session, ends: tuple[str, ...]) -> None:
-    """Wake the other end of a connection (tickle). Without arguments, read them from stdin."""
+    """Send a tickle ACK for a connection. Without arguments, read them from stdin."""
     from ctdbpy.host.ip.announcements import bytes_of
     from ctdbpy.host.ip.connections import RawSender
     from ctdbpy.host.ip.raw_packets import tickle
@@ -77,7 +77,7 @@ def wake(session: Session, ends: tuple[str, ...]) -> None:
 @asks
 @click.pass_obj
 def kill(session: Session, ends: tuple[str, ...]) -> None:
-    """End clients' connections to addresses of this host. Without arguments, read them from stdin."""
+    """Kill clients' connections to addresses of this host. Without arguments, read them from stdin."""
     from ctdbpy.host.ip import connections
     from ctdbpy.host.ip.announcements import bytes_of
     from ctdbpy.host.ip.netlink import Netlink

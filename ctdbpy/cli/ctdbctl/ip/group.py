@@ -71,7 +71,7 @@ def link(session: Session, interface: str, state: str, node: int | None) -> None
 @click.argument("pnn", type=NODE, metavar="NODE")
 @click.pass_obj
 def move(session: Session, address: str, pnn: int) -> None:
-    """Move an address to a node; a later distribution may move it again."""
+    """Move an address to a node; a later takeover run may move it again."""
     session.tell(session.run(commands.move, address=address, node=pnn))
 
 
@@ -82,7 +82,7 @@ def move(session: Session, address: str, pnn: int) -> None:
 @waits
 @click.pass_obj
 def add(session: Session, network: str, interface: str, node: int | None) -> None:
-    """Add an address to a node until its daemon ends, and distribute addresses."""
+    """Add an address to a node until its daemon exits, and redistribute addresses."""
     wait = session.wait is not False
     device, colon, _label = interface.partition(":")
     if device and colon:
@@ -98,7 +98,7 @@ def add(session: Session, network: str, interface: str, node: int | None) -> Non
 @waits
 @click.pass_obj
 def delete(session: Session, address: str, node: int | None) -> None:
-    """Delete an address from a node until its daemon ends, and distribute addresses."""
+    """Delete an address from a node until its daemon exits, and redistribute addresses."""
     wanted = addresses.parse_address(address)
     session.confirm(f"{wanted} can no longer be on {'this node' if node is None else f'node {node}'}")
     wait = session.wait is not False
@@ -117,7 +117,7 @@ def reload(session: Session, nodes: tuple[int, ...]) -> None:
 @ip.command("distribute")
 @click.pass_obj
 def distribute(session: Session) -> None:
-    """Distribute the public addresses anew, and wait until that is done."""
+    """Redistribute the public addresses (a takeover run), and wait until that is done."""
     session.tell(session.run(commands.distribute))
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Runs the programs that answer questions about LVS and the NAT gateway.
+"""Runs the helper programs that report the state of LVS and the NAT gateway.
 
 They are installed at the same place as upstream's.
 """
@@ -23,7 +23,7 @@ def path_of(program: str) -> str:
 
 
 def run_program(program: str, *arguments: str) -> int:
-    """Run it, and return its exit code. Raises ClientError."""
+    """Run the program, and return its exit code. Raises ClientError."""
     path = path_of(program)
     try:
         code = subprocess.run([path, *arguments], check=False).returncode
@@ -32,5 +32,5 @@ def run_program(program: str, *arguments: str) -> int:
             f"cannot run '{path}': {error.strerror}; is the package installed completely?"
         ) from error
     if code < 0:
-        raise ClientError(f"cannot run '{path}': signal {-code} ended it")
+        raise ClientError(f"cannot run '{path}': signal {-code} killed it")
     return code

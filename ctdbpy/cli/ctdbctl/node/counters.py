@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl node statistics` and `history`: what a node's daemon counts."""
+"""`ctdbctl node statistics` and `history`: the counters of a node's daemon."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ctdbpy.cli.ctdbctl.node.group import node as nodes
 @a_node
 @answers
 def statistics(session: Session, node: int | None) -> Answer:
-    """Show what a node's daemon has counted."""
+    """Show the counters of a node's daemon."""
     found = session.run(counters.statistics, node=node)
     return {"node": found.node, **flat(found)}
 

@@ -42,7 +42,7 @@ def ping(session: Session, node: int | None) -> commands.Ping:
 @a_node
 @answers
 def uptime(session: Session, node: int | None) -> Answer:
-    """Show since when a node's daemon runs, and its last recovery."""
+    """Show when a node's daemon started, and its last recovery."""
     found = session.run(commands.uptime, node=node)
     return {
         "node": found.node,
@@ -78,9 +78,7 @@ def pid(session: Session, node: int | None) -> daemons.DaemonPid:
 
 @nodes.command("process")
 @click.argument("process", type=int)
-@click.option(
-    "--srvid", type=str, metavar="NUMBER", help="Also check that it has registered this message number."
-)
+@click.option("--srvid", type=str, metavar="NUMBER", help="Also check that it has registered this srvid.")
 @about_node
 @click.pass_obj
 def process(session: Session, process: int, srvid: str | None, node: int | None) -> int:
@@ -96,7 +94,7 @@ def process(session: Session, process: int, srvid: str | None, node: int | None)
 @about_node
 @click.pass_context
 def role(context: click.Context, words: tuple[str, ...], node: int | None) -> None:
-    """Show whether a node may be leader and lmaster, or change that until its daemon ends."""
+    """Show whether a node may be leader and lmaster, or change that until its daemon exits."""
     session: Session = context.obj
     match words:
         case ("leader" | "lmaster" as name, "on" | "off" as state):
@@ -113,9 +111,7 @@ def role(context: click.Context, words: tuple[str, ...], node: int | None) -> No
 
 @nodes.command("memory")
 @a_node
-@click.option(
-    "--recovery", is_flag=True, help="In JSON, have the `report` of the part that leads the cluster."
-)
+@click.option("--recovery", is_flag=True, help="In JSON, `report` is that of the recovery component.")
 @click.pass_obj
 def memory(session: Session, node: int | None, recovery: bool) -> None:
     """Show how much memory a node's daemon and its helpers use. Run it on that node."""

@@ -17,7 +17,7 @@ from ctdbpy.cli.ctdbctl.node.group import node
 @asks
 @click.pass_obj
 def confirm_off(session: Session, pnn: int) -> None:
-    """Confirm that a lost node is off, if the fence command fails. The other nodes then go on without it.
+    """Confirm that a lost node is off, if the fence command fails. The other nodes then continue without it.
 
     Make sure first that it is off. A node that still runs may overwrite what clients write through other
     nodes from now on.

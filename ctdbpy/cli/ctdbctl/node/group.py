@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl node`: show and change the states of nodes. Further commands are in the modules node_*."""
+"""`ctdbctl node`: show and change the states of nodes."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ def ban(session: Session, node: int | None, seconds: int | None) -> None:
 @waits
 @click.pass_obj
 def unban(session: Session, node: int | None) -> None:
-    """End a ban."""
+    """Lift a ban."""
     session.tell(session.run(nodes.unban, node=node, wait=session.wait is not False))
 
 
@@ -149,13 +149,13 @@ def unban(session: Session, node: int | None) -> None:
     help="How long clients have to leave.",
 )
 @click.option(
-    "--force", is_flag=True, help="Go on if clients stay, or if no other node can serve an address."
+    "--force", is_flag=True, help="Continue if clients stay, or if no other node can serve an address."
 )
 @asks
 @waits
 @click.pass_obj
 def drain(session: Session, node: int | None, clients_limit: float, force: bool) -> None:
-    """Take a node out of service gently: move its addresses, let its clients leave, then stop it."""
+    """Take a node out of service gracefully: move its addresses, let its clients leave, then stop it."""
     session.confirm(QUESTIONS[nodes.drain].format(node=_named(node)))
     session.tell(session.run(nodes.drain, node=node, clients_limit_s=clients_limit, force=force))
 
@@ -174,7 +174,7 @@ def resume(session: Session, node: int | None) -> None:
 @asks
 @click.pass_obj
 def shutdown(session: Session, node: int | None) -> None:
-    """End a node's daemon. Its public addresses and records go to the other nodes."""
+    """Shut down a node's daemon. Its public addresses and records go to the other nodes."""
     session.confirm(QUESTIONS[nodes.shutdown].format(node=_named(node)))
     session.tell(session.run(nodes.shutdown, node=node, wait=session.wait is not False))
 

@@ -34,11 +34,11 @@ from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import NodeEntry
 
-#: ssh ends with this code if it did not reach the host. The command itself has not run then.
+#: ssh exits with this code if it did not reach the host. The command itself has not run then.
 _NOT_REACHED: Final = 255
-#: The exit code for a command that did not end in time, as of timeout(1).
+#: The exit code for a command that timed out, as in timeout(1).
 _TOO_LATE: Final = 124
-#: How long to read on after the command's end, if its time is limited.
+#: How long to keep reading output after the command exits, if there is a timeout.
 _READ_LIMIT_S: Final = 1.0
 #: Options for ssh. It then notices within seconds that a host is off, or fails during the command.
 _ALIVE: Final = ("-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5")
@@ -75,7 +75,7 @@ def exec_(
     """Run a command on NODES: all, any, ok, con, or numbers and names such as 0,2-4 or alpha,beta.
 
     The exit code is that of the last node where the command failed. 255 means that a node was not reached,
-    124 that the command did not end within --limit. It may still run there.
+    124 that the command did not finish within --limit. It may still run there.
     """
     line = " ".join(command) if len(command) == 1 else shlex.join(command)
     if here:
@@ -110,7 +110,7 @@ def exec_(
 @asks
 @click.pass_obj
 def push(session: Session, which: str, files: tuple[str, ...], nodes_file: str | None) -> None:
-    """Copy files of this host to the same paths on NODES, each completely or not at all."""
+    """Copy files of this host to the same paths on NODES, each atomically."""
     hosts = hosts_of(session, which, nodes_file)
     paths = [os.path.abspath(each) for each in files]
     session.confirm(f"{', '.join(paths)} are replaced on {len(hosts)} nodes")
@@ -196,7 +196,7 @@ class _Run:
             self._said[name] = stream.read()
 
     def wait(self, limit_s: float | None) -> int:
-        """Wait for the command's end, at most `limit_s` from its start. Returns its exit code."""
+        """Wait for the command to exit, at most `timeout_s` from its start. Returns its exit code."""
         assert self._process is not None
         is_late = False
         try:
@@ -207,7 +207,7 @@ class _Run:
             self._process.wait()
             is_late, code = True, _TOO_LATE
         for reader in self._readers:
-            # A program that the command has left behind may keep the pipe open.
+            # A background child of the command may keep the pipe open.
             reader.join(None if limit_s is None else _READ_LIMIT_S)
         if is_late:
             text = f"the command did not end within {limit_s:g} s\n"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl o2cb`: OCFS2's own cluster stack on this host. It takes the place of the stack's init script.
+"""`ctdbctl o2cb`: OCFS2's own cluster stack on this host. It replaces the stack's init script.
 
 No daemon is needed: OCFS2 is usually mounted before it starts.
 """
@@ -49,7 +49,7 @@ o2cb = group(
 
 
 def _checked(parse: Parse) -> Any:
-    """Make an option accept what the question accepts."""
+    """A click callback that validates an option with the parser of its prompt."""
 
     def check(_context: click.Context, _param: click.Parameter, value: str | None) -> str | None:
         try:
@@ -299,14 +299,12 @@ def _chosen(name: str) -> StackCluster:
 
 @o2cb.command("status")
 @click.argument("cluster", required=False)
-@click.option(
-    "--device", "chosen", multiple=True, metavar="DEVICE", help="Look at the heartbeats on this disk."
-)
+@click.option("--device", "chosen", multiple=True, metavar="DEVICE", help="Read the heartbeats on this disk.")
 @click.pass_obj
 def status(session: Session, cluster: str | None, chosen: tuple[str, ...]) -> int:
-    """Show whether the cluster is online here, and which of its nodes live.
+    """Show whether the cluster is online here, and which of its nodes are alive.
 
-    A node lives if it writes heartbeats to the disk of an OCFS2 file system. This host reads them itself,
+    A node is alive if it writes heartbeats to the disk of an OCFS2 file system. This host reads them itself,
     also while its cluster is offline. That takes up to 5 s. The exit code is 1 if the cluster is offline.
     """
     settings = files.read_settings(files.settings_file())
@@ -335,7 +333,7 @@ def status(session: Session, cluster: str | None, chosen: tuple[str, ...]) -> in
 
 
 def _pulses(cluster: str, chosen: Iterable[str]) -> tuple[dict[int, Pulse], list[dict[str, Any]]]:
-    """The state of each node, by its number, and the disks that say so."""
+    """The state of each node, by its number, and the disks that were read."""
     active = {} if chosen else {region.device: region for region in active_regions(cluster)}
     pulses: dict[int, Pulse] = {}
     disks: list[dict[str, Any]] = []

@@ -22,7 +22,7 @@ from ctdbpy.errors import ConfigError
 NONE: Final = "none"
 _STACK_LETTERS: Final = 4
 
-#: Turns an answer into a value. Raises ConfigError with the text that the person gets.
+#: Turns an answer into a value. Raises ConfigError with the message for the user.
 Parse = Callable[[str], str]
 
 
@@ -50,7 +50,7 @@ def parse_cluster(text: str) -> str:
 
 
 def parse_number(number: Number) -> Parse:
-    """A number that is large enough."""
+    """A parser that enforces the setting's minimum."""
 
     def parse(text: str) -> str:
         if not text.isdecimal() or not text.isascii() or len(text) > 9:
@@ -67,7 +67,7 @@ def ask_all(
 ) -> dict[str, str]:
     """Ask for all settings. advice: notes about a threshold, shown before it is asked for.
 
-    to_stderr: the answer on standard output is for a program.
+    to_stderr: prompt on stderr, because standard output carries JSON.
     """
     new = dict(settings)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl qualify`: test whether a file system, the nodes and their network can carry the cluster.
+"""`ctdbctl qualify`: test whether a file system, the nodes and their network are fit for a cluster.
 
 It starts a worker on each node as `node exec` runs commands: through ssh, or the program that ONNODE_SSH
 names. So it needs no daemon, and no daemon has to start programs for another node.
@@ -35,9 +35,7 @@ _CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
 @click.command(cls=Command)
 @click.argument("path", required=False)
 @click.option("--full", "pace", flag_value="full", help="Take some minutes: test longer, and with more load.")
-@click.option(
-    "--gentle", "pace", flag_value="gentle", help="Make little load, while clients use the cluster."
-)
+@click.option("--gentle", "pace", flag_value="gentle", help="Keep the load low, for a cluster in use.")
 @click.option("--tests", default="", metavar="NAMES", help="Only these tests or groups: locks,data.counter.")
 @click.option("--nodes", default="all", metavar="NODES", help="Only these nodes: 0,2-4. Default: all.")
 @click.option(
@@ -66,7 +64,7 @@ _CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
     "--html", type=click.Path(path_type=Path), metavar="FILE", help="Write the report as a web page."
 )
 @click.option("--last", is_flag=True, help="Show the last report again, without testing.")
-@click.option("--compare", is_flag=True, help="Show what has changed since the report before.")
+@click.option("--compare", is_flag=True, help="Show what has changed since the previous report.")
 @click.option("--progress", is_flag=True, help="Print each test as it begins, also without a terminal.")
 @click.option("--worker", is_flag=True, hidden=True)
 @asks
@@ -88,7 +86,7 @@ def qualify(
     progress: bool,
     worker: bool,
 ) -> int:
-    """Test whether the file system at PATH, the nodes and their network can carry the cluster.
+    """Test whether the file system at PATH, the nodes and their network are fit for a cluster.
 
     The tests take a minute and leave nothing behind. They need no daemon, but root must be able to log in on
     the other nodes without a password. Each node keeps the report.
@@ -178,7 +176,7 @@ def _test(session: Session, options: Options, which: str, nodes_file: str | None
 
 
 class _Progress:
-    """Shows which test runs, and how long the rest takes."""
+    """Shows which test runs, and the remaining time."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -189,7 +187,7 @@ class _Progress:
 
 @contextmanager
 def _orderly_end() -> Iterator[None]:
-    """Treat a request to end like Ctrl-C: the tests clean up, and there is a report."""
+    """Treat SIGTERM and SIGHUP like Ctrl-C: the tests clean up, and there is a report."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> None:
         raise KeyboardInterrupt

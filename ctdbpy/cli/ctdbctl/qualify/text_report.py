@@ -38,7 +38,7 @@ def text_of(report: Report) -> str:
 
 
 def _notable(report: Report) -> Iterator[Result]:
-    """What an administrator has to know: first what breaks."""
+    """The results that need attention, failures first."""
     yield from report.of(Outcome.FAILED)
     yield from (each for each in report.of(Outcome.NOT_TESTED) if each.counts)
     yield from report.of(Outcome.LIMITED)

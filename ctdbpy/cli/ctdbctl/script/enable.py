@@ -90,7 +90,7 @@ def enable(session: Session, script: str) -> None:
 
 
 def _start(session: Session, script: str) -> str:
-    """Have the daemon run `startup` of a script that was just enabled. Returns how that failed, or ""."""
+    """Have the daemon run `startup` of a script that was just enabled. Returns the error, or ""."""
     socket = event_paths().event_socket
     try:
         with session.connect() as connection:

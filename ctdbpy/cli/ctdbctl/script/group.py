@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl event`: event scripts of this node."""
+"""`ctdbctl script`: event scripts of this node."""
 
 from __future__ import annotations
 

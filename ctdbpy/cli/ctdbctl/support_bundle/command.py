@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl support-bundle`: collect in one file what helps to find a fault, without secrets."""
+"""`ctdbctl support-bundle`: collect diagnostic data in one file, without secrets."""
 
 from __future__ import annotations
 
@@ -29,20 +29,19 @@ from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError
 
-#: Of longer logs and files, only the last part is taken.
+#: Longer logs and files are truncated to their tail.
 TAIL_BYTES: Final = 8 << 20
 LOG_LINES: Final = 40_000
-#: Samba may have a log for each client. Only this many are taken, those written to last, and only the end of
-#: each.
+#: Samba may have a log for each client. Only the tails of this many recent ones are included.
 SAMBA_LOGS: Final = 10
 _SAMBA_LOG_BYTES: Final = 1 << 20
 _SAMBA_LOGS: Final = Path("/var/log/samba")
-#: The time limit of each question. The bundle lists questions without an answer.
+#: The timeout of each query. The bundle lists the queries that failed.
 _LIMIT_S: Final = 20.0
 
-#: Questions about the configuration files. They are also answered without a daemon.
+#: Queries about the configuration files. They work without a daemon.
 _OF_FILES: Final = ("node file", "config show", "config check")
-#: Questions to this node's daemon. If the first one fails, no daemon runs, and the others are left out.
+#: Queries to this node's daemon. If the first one fails, no daemon runs, and the others are left out.
 _QUESTIONS: Final = (
     "status",
     "why",
@@ -59,7 +58,7 @@ _QUESTIONS: Final = (
     *(f"event status {event}" for event in ("startup", "monitor", "takeip", "releaseip", "ipreallocated")),
     "config show --running",
 )
-#: Questions about every connected node, through this node's daemon.
+#: Queries about every connected node, through this node's daemon.
 _OF_EACH: Final = (
     "node uptime NODE",
     "node runstate NODE",
@@ -94,15 +93,15 @@ _SYSTEM: Final = (
     "-o",
     "--output",
     type=click.Path(path_type=Path),
-    help="The file to write. By default a new one in the present directory.",
+    help="The file to write. By default a new one in the current directory.",
 )
 @click.pass_obj
 def support_bundle(session: Session, output: Path | None) -> None:
     """Collect status, reasons, events, configuration and logs of this node in one file (tar.gz).
 
     The file also has answers from the daemons of the other nodes. Passwords and keys are masked if their
-    names say what they are: look through the file before you give it away. If no daemon runs, the file has
-    what can be had without it. Nothing on the node is changed.
+    names identify them: review the file before you share it. If no daemon runs, the file has
+    what is available without it. Nothing on the node is changed.
     """
     name = f"ctdbpy-{socket.gethostname().partition('.')[0]}-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}"
     path = output or Path(f"{name}.tar.gz")
@@ -134,7 +133,7 @@ class _Bundle:
     absent: list[str] = field(default_factory=list)
 
     def fill(self) -> None:
-        """Add everything. `absent` lists what could not be had."""
+        """Add everything. `missing` lists what could not be collected."""
         for question in _OF_FILES:
             self._answer(f"answers/{question.replace(' ', '-')}.json", question)
         for question in _QUESTIONS:
@@ -176,11 +175,11 @@ class _Bundle:
         ]
 
     def _ask(self, question: str) -> Any:
-        """Ask ctdbctl. Returns its JSON answer, or None with an entry in `absent` that says why."""
+        """Run ctdbctl. Returns its JSON answer, or None with an entry in `missing` that says why."""
         words = question.split()
         _load_command(words)
         try:
-            # A process for each question: one that hangs or crashes must not cost the whole bundle.
+            # A process for each query: one that hangs or crashes must not abort the whole bundle.
             out, errors = run_forked(lambda: main(["--socket", self.socket, "--json", *words]), _LIMIT_S)
         except OSError as error:
             self.absent.append(f"{question}: {error.strerror or f'no answer in {_LIMIT_S:g} s'}")
@@ -254,7 +253,7 @@ class _Bundle:
 
 
 def _load_command(words: list[str]) -> None:
-    """Import the modules of a command, so that all later copies of this process have them."""
+    """Import the modules of a command, so that forked children inherit them."""
     command: click.Command | None = ctdbctl
     for word in words:
         if isinstance(command, click.Group):
@@ -262,13 +261,13 @@ def _load_command(words: list[str]) -> None:
 
 
 def samba_logs(directory: Path) -> list[Path]:
-    """The logs of smbd and its relatives that were written to last."""
+    """The most recently modified logs of Samba's daemons."""
     found = [each for each in directory.glob("log.*") if each.is_file() and each.suffix not in (".gz", ".xz")]
     return sorted(found, key=lambda each: -each.stat().st_mtime)[:SAMBA_LOGS]
 
 
 def _configuration(paths: Paths) -> Iterator[Path]:
-    """The files that say how the node is configured."""
+    """The node's configuration files."""
     yield from (paths.cluster, paths.own_node, paths.conf, paths.tunables, paths.public_addresses)
     yield from (paths.home_nodes, paths.script_options, paths.cluster_options, paths.etc / "nodes")
     for pattern in ("tunables.d/*.tunables", "events/legacy/*.options", "nfs-checks.d/*.check"):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Runs a program's main function in a copy of this process, which need not load Python and modules again."""
+"""Runs a program's main function in a forked child, which need not load Python and modules again."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from typing import NoReturn
 def run_forked(main: Callable[[], int], limit_s: float) -> tuple[bytes, bytes]:
     """Return what `main` writes to standard output and error. This process must have only one thread.
 
-    Raises TimeoutError after it has killed a copy that ran for `limit_s`, and OSError.
+    Raises TimeoutError after it has killed a child that ran for `timeout_s`, and OSError.
     """
     sys.stdout.flush()
     sys.stderr.flush()
@@ -30,7 +30,7 @@ def run_forked(main: Callable[[], int], limit_s: float) -> tuple[bytes, bytes]:
                     raise TimeoutError
         finally:
             os.kill(pid, signal.SIGKILL)
-            # Do not wait: a process that hangs in a file system does not end.
+            # Do not wait: a process that hangs in a file system does not exit.
             os.waitpid(pid, os.WNOHANG)
         out.seek(0)
         errors.seek(0)
@@ -49,5 +49,5 @@ def _be_the_copy(main: Callable[[], int], out: int, errors: int) -> NoReturn:
     except Exception:
         traceback.print_exc()
     finally:
-        # A usual exit would write the buffers of the parent's open files a second time.
+        # A normal exit would flush the buffers of the parent's open files a second time.
         os._exit(code)

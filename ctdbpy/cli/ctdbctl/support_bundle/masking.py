@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Mask secrets in what leaves the cluster. A value counts as secret if its name sounds like it."""
+"""Masks secrets in a support bundle. A value is treated as a secret if its name suggests one."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def mask_text(text: str) -> str:
 
 
 def mask_data(data: Any) -> Any:
-    """Mask the secrets in JSON data: values whose name sounds like a secret, and secrets in texts."""
+    """Mask the secrets in JSON data: values whose name suggests a secret, and secrets in texts."""
     match data:
         case dict():
             return {name: _masked_value(str(name), value) for name, value in data.items()}
@@ -89,7 +89,7 @@ def _masked(lines: list[str]) -> Iterator[str]:
             yield MASK
             continue
         if deeper_than is not None and (indent > deeper_than or not line.strip()):
-            # Inside a YAML value that stands on lines of its own.
+            # Inside a YAML block value.
             yield f"{line[:indent]}{MASK}" if line.strip() else line
             continue
         deeper_than = None

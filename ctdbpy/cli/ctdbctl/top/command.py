@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl top`: a page about the cluster at work, drawn anew every few seconds.
+"""`ctdbctl top`: live cluster activity, refreshed every few seconds.
 
-This module asks the daemon and reads the keyboard. `top_page` makes the text.
+This module polls the daemon and reads the keyboard. `screen` renders the text.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from ctdbpy.errors import ClientError
 
 _EVENTS_MAX: Final = 6
 _WIDTH: Final = 100
-#: How many snapshots are kept for the bars that show movement.
+#: How many snapshots are kept for the sparklines.
 _LOOKS_MAX: Final = 31
 
 
@@ -36,15 +36,15 @@ _LOOKS_MAX: Final = 31
     default=2.0,
     show_default=True,
     metavar="SECONDS",
-    help="How often to look.",
+    help="How often to refresh.",
 )
-@click.option("--count", type=click.IntRange(1), help="Print the page this many times, then end.")
+@click.option("--count", type=click.IntRange(1), help="Print the screen this many times, then exit.")
 @click.pass_obj
 def top(session: Session, interval: float, count: int | None) -> None:
-    """Watch the cluster at work: addresses, nodes, recoveries, migrations, hot records, scripts.
+    """Show live cluster activity: addresses, nodes, recoveries, migrations, hot records, scripts.
 
-    q or Ctrl-C ends it. The space bar stops the page, and starts it again. A digit shows only the node with
-    that number, the letter a shows all nodes again. With --count, or without a terminal, pages are printed
+    q or Ctrl-C quits. The space bar pauses and resumes the display. A digit shows only the node with
+    that number, the letter a shows all nodes again. With --count, or without a terminal, screens are printed
     one below the other.
     """
     if count is None and terminal_width() is not None and not session.as_json:
@@ -56,7 +56,7 @@ def top(session: Session, interval: float, count: int | None) -> None:
 def _print(session: Session, interval: float, count: int) -> None:
     from ctdbpy.cli.ctdbctl.top.screen import page
 
-    # Speeds need two snapshots.
+    # Rates need two snapshots.
     looks = deque([snapshot(session)], _LOOKS_MAX)
     width, is_coloured = terminal_width(), terminal_width() is not None and "NO_COLOR" not in os.environ
     session.is_compact = True
@@ -111,7 +111,7 @@ def _rest(seconds: float) -> None:
 
 
 class _Keys:
-    """The keyboard, key by key, while the page is shown."""
+    """Reads single key presses, with the terminal in cbreak mode."""
 
     def __enter__(self) -> _Keys:
         self._saved: list[Any] | None = None
@@ -130,7 +130,7 @@ class _Keys:
             termios.tcsetattr(sys.stdin, termios.TCSADRAIN, self._saved)
 
     def wait(self, seconds: float) -> str:
-        """The next key; "" if none is pressed in that time. If the terminal is gone, `q`, to end the page."""
+        """The next key; "" if none is pressed in that time. If the terminal is gone, `q`, to quit."""
         seconds = max(0.0, seconds)
         if self._saved is None:
             _rest(seconds)
@@ -140,11 +140,11 @@ class _Keys:
         return os.read(sys.stdin.fileno(), 1).decode(errors="replace") or "q"
 
 
-# -- asking -----------------------------------------------------------------------------------------
+# -- polling ----------------------------------------------------------------------------------------
 
 
 def snapshot(session: Session) -> Answer:
-    """All facts for one page. A node that does not answer in time has no counters."""
+    """Collect the data for one screen. A node that does not answer in time has no counters."""
     status = record_of(session.run(cluster.status, settle_s=0.0))
     busy = record_of(session.run(counters.activity))
     by_node = {row["node"]: row for row in busy["nodes"]}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Makes the page of `ctdbctl top` from snapshots. It uses no clock, terminal or daemon."""
+"""Renders the screen of `ctdbctl top` from snapshots. It uses no clock, terminal or daemon."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import click
 
 from ctdbpy.cli.ctdbctl.framework.tables import Paint, plain, span, table_text
 
-#: The line below the page, on a terminal.
+#: The help line at the bottom, on a terminal.
 KEYS: Final = "q ends   space stops and starts   0-9 one node   a all nodes"
 
 _BAD: Final = "red"
@@ -22,7 +22,7 @@ _BARS: Final = "▁▂▃▄▅▆▇█"
 _BARS_MAX: Final = 30
 #: At most this many addresses of a node are listed. Addresses that no node serves are always listed.
 _ADDRESSES_MAX: Final = 8
-#: Columns that the table of nodes drops if a line is too short, in this order.
+#: Columns that the table of nodes drops if the terminal is too narrow, in this order.
 _LESS: Final = ("locks", "pending", "packets/s", "since", "recoveries", "clients", "address", "calls, moves")
 _RESULTS: Final = {0: "OK", -errno.ENOEXEC: "disabled", -errno.ETIMEDOUT: "hung"}
 
@@ -30,7 +30,7 @@ Snapshot = dict[str, Any]
 
 
 def page(looks: Sequence[Snapshot], width: int, *, colour: bool = False, only: int | None = None) -> str:
-    """The text of the page: the newest snapshot, and speeds since the ones before it.
+    """Render the newest snapshot, with rates computed from the earlier ones.
 
     only: the number of the one node to show.
     """
@@ -84,7 +84,7 @@ def _addresses(now: Snapshot, rows: Sequence[Snapshot], width: int, paint: Paint
 
 
 def _nodes_text(rows: list[Snapshot], width: int, paint: Paint) -> str:
-    """The table of nodes. If a line is too short, the least important columns are left out."""
+    """The table of nodes. If the terminal is too narrow, the least important columns are left out."""
     dropped: set[str] = set()
     for column in ("", *_LESS):
         dropped.add(column)
@@ -117,7 +117,7 @@ def _node(looks: Sequence[Snapshot], row: Snapshot) -> Snapshot:
 
 
 def _movement(looks: Sequence[Snapshot], pnn: int) -> str:
-    """Calls and migrations per second as bars, the newest on the right. The highest speed is a full bar."""
+    """Calls and migrations per second as bars, the newest on the right. The highest rate is a full bar."""
     speeds = [
         sum(_speed(before, now, pnn, counter) or 0 for counter in ("total_calls", "migrations"))
         for before, now in pairwise(looks)
