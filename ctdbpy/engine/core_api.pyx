@@ -275,7 +275,7 @@ cdef class CoreApi(RemoteRecords):
         """The length of the delete queue."""
         return self.require_db(db_id).deletions.size()
 
-    def take_deletions(self, uint32_t db_id, size_t limit):
+    def pop_deletions(self, uint32_t db_id, size_t limit):
         """Remove and return up to `limit` entries of the delete queue: (key, header)."""
         cdef Db *db = self.require_db(db_id)
         cdef list result = []

@@ -40,7 +40,7 @@ cdef void invalidate_packets(deque[QueuedPacket] *queue) noexcept nogil:
 cdef class RemoteRecords(FileLocks):
     """Lets remote nodes leave and join a generation without a recovery."""
 
-    def set_far(self, tuple pnns):
+    def set_remote_peers(self, tuple pnns):
         self.remote.assign(<size_t>(max(pnns, default=-1) + 1), 0)
         for pnn in pnns:
             self.remote[pnn] = True
@@ -57,7 +57,7 @@ cdef class RemoteRecords(FileLocks):
         for pnn in pnns:
             self.excluded.insert(pnn)
 
-    def take_lent(self, uint32_t db_id):
+    def pop_remote_keys(self, uint32_t db_id):
         cdef Db *db = self.db(db_id)
         keys = [key for key in self.remote_keys[db_id]]
         self.remote_keys.erase(db_id)
@@ -108,7 +108,7 @@ cdef class RemoteRecords(FileLocks):
             preincrement(it)
         self.replay(&calls)
 
-    def begin_anew(self):
+    def reset_peer_state(self):
         cdef Db *db
         self.restart_calls()
         invalidate_packets(&self.retry_queue)
