@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbpy-cache`: mounts a distant NFS export, and keeps what programs read of it on the local disk."""
+"""`ctdbpy-cache`: mounts a remote NFS export, and caches its files on the local disk."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def source(text: str) -> tuple[str, str]:
 
 
 def port(text: str) -> int:
-    """A port of TCP. Raises ArgumentTypeError."""
+    """A TCP port. Raises ArgumentTypeError."""
     if not text.strip().isdecimal() or int(text) > 0xFFFF:
         raise argparse.ArgumentTypeError(f"'{text}' is not a port")
     return int(text)
@@ -114,7 +114,7 @@ def _mount(given: argparse.Namespace) -> int:
     ready, mounted = os.pipe()
     if os.fork():
         os.close(mounted)
-        # The child closes its end when it fails. It has said why.
+        # The child closes its end when it fails. It has printed the error.
         return 0 if os.read(ready, 1) else 1
     os.close(ready)
     os.setsid()
@@ -210,20 +210,20 @@ def _complain(text: str) -> None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="ctdbpy-cache",
-        description="Mount a distant NFS export, and keep what is read on the local disk.",
+        description="Mount a remote NFS export, and cache its files on the local disk.",
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     _add_mount(commands.add_parser("mount", help="mount an export"))
-    status = commands.add_parser("status", help="what a mount promises now, and what it has done")
-    top = commands.add_parser("top", help="the busiest files, again and again")
-    conflicts = commands.add_parser("conflicts", help="what --write-back could not deliver as it was")
+    status = commands.add_parser("status", help="show a mount's freshness and statistics")
+    top = commands.add_parser("top", help="show the busiest files continuously")
+    conflicts = commands.add_parser("conflicts", help="list the conflicts of --write-back")
     for command, run in ((status, _status), (top, _top), (conflicts, _conflicts)):
         command.set_defaults(run=run)
         command.add_argument("place", metavar="DIRECTORY", help="where it is mounted")
-    status.add_argument("--json", action="store_true", help="all figures, for programs")
+    status.add_argument("--json", action="store_true", help="print all statistics as JSON")
     top.add_argument("--interval", type=amount, default=2.0, metavar="SECONDS", help="(default: %(default)g)")
-    top.add_argument("--count", type=int, help="end after this many screens")
-    conflicts.add_argument("--json", action="store_true", help="for programs")
+    top.add_argument("--count", type=int, help="exit after this many screens")
+    conflicts.add_argument("--json", action="store_true", help="print JSON")
     conflicts.add_argument("--clear", action="store_true", help="then empty the list; the copies stay")
     for name, text in (
         ("warm", "fetch files and directories now"),
@@ -265,18 +265,18 @@ def _add_mount(mount: argparse.ArgumentParser) -> None:
         type=amount,
         default=30.0,
         metavar="SECONDS",
-        help="how old an answer may be before the main site is asked again (default: %(default)g)",
+        help="how long cached metadata is used before it is revalidated (default: %(default)g)",
     )
     mount.add_argument(
         "--no-packet-copies",
         action="store_true",
-        help="never send the packets of small writes twice; saves traffic on a line with losses",
+        help="never send the packets of small writes twice; saves traffic on a lossy WAN link",
     )
     mount.add_argument(
         "--when-cut",
         choices=("wait", "fail"),
         default="wait",
-        help="what programs do that need the main site while the line is cut (default: %(default)s)",
+        help="whether calls to the main site wait or fail while the WAN link is down (default: %(default)s)",
     )
     mount.add_argument(
         "--write-back", action="store_true", help="confirm changed files from a journal on the local disk"
@@ -292,7 +292,7 @@ def _add_mount(mount: argparse.ArgumentParser) -> None:
     mount.add_argument(
         "--api-path", metavar="PATH", help="the directory on the nodes (default: the path of SOURCE)"
     )
-    mount.add_argument("--metrics", type=address, metavar="[ADDRESS:]PORT", help="answer Prometheus there")
+    mount.add_argument("--metrics", type=address, metavar="[ADDRESS:]PORT", help="serve Prometheus metrics")
     mount.add_argument(
         "--flag",
         action="append",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The socket at which a mount takes orders: one line of JSON to it, and lines of JSON back."""
+"""A mount's control socket. A request is one line of JSON, and so is each reply."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _CALLERS_MAX: Final = 32
 
 
 def socket_of(place: str) -> Path:
-    """The socket at which the mount at `place` answers."""
+    """The control socket of a mount."""
     directory = Path(os.environ.get("CTDBPY_CACHE_RUN", "/run/ctdbpy-cache"))
     path = directory / f"{quote(os.fsencode(place), safe='')}.socket"
     if len(bytes(path)) <= _SOCKET_PATH_MAX:
@@ -44,7 +44,7 @@ def locate(path: str) -> tuple[str, str]:
 
 
 def ask(place: str, **request: object) -> Iterator[Message]:
-    """The answers of the mount at `place`. An empty request asks for its status. Raises ServiceError."""
+    """Yield a mount's replies to a request. An empty request asks for its status. Raises ServiceError."""
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as asking:
             asking.settimeout(_SILENCE_LIMIT_S)
@@ -65,7 +65,7 @@ def ask(place: str, **request: object) -> Iterator[Message]:
 
 
 class Listener:
-    """Answers each caller in a thread of its own. Only root can connect. Raises ServiceError."""
+    """Serves each client in a thread of its own. Only root can connect. Raises ServiceError."""
 
     def __init__(self, place: str, answer: Callable[[Message], Answers]) -> None:
         self._path = socket_of(place)
@@ -85,11 +85,11 @@ class Listener:
             os.umask(before)
 
     def fileno(self) -> int:
-        """Readable when `accept` has a caller."""
+        """Readable when a client is waiting for `accept`."""
         return self._socket.fileno()
 
     def accept(self) -> None:
-        """Take one caller."""
+        """Accept one client."""
         with suppress(OSError):
             caller, _address = self._socket.accept()
             if self._room.acquire(blocking=False):
@@ -99,7 +99,7 @@ class Listener:
                 _send(caller, {"error": f"cannot take more than {_CALLERS_MAX} commands at a time"})
 
     def close(self) -> None:
-        """Take no more callers."""
+        """Stop accepting clients."""
         self._path.unlink(missing_ok=True)
         self._socket.close()
 

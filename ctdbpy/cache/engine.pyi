@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 from collections.abc import Sequence
 
-class Mount:
+class CacheMount:
     def __init__(
         self,
         *,
@@ -15,34 +15,34 @@ class Mount:
         max_age_s: float,
         fails_when_cut: bool,
         writes_back: bool,
-        has_news: bool,
+        has_change_stream: bool,
         sends_copies: bool,
     ) -> None:
-        """Ask for the export, and open the cache in `directory`. Raises ServiceError."""
+        """Connect to the export, and open the cache in `directory`. Raises ServiceError."""
 
-    def start(self, place: str, options: str) -> None:
-        """Mount at `place`, with these options of FUSE. Raises ServiceError."""
+    def start(self, mount_point: str, options: str) -> None:
+        """Mount at `mount_point`, with these options of FUSE. Raises ServiceError."""
 
     def fileno(self) -> int:
         """A descriptor that is readable as soon as the file system is unmounted."""
 
-    def stop(self, limit_s: float) -> bool:
-        """Unmount. Waits so long for unsent writes, and returns whether none is left."""
+    def stop(self, timeout_s: float) -> bool:
+        """Unmount. Waits up to `timeout_s` for unsent writes, and returns whether none is left."""
 
-    def figures(self) -> dict[str, float]:
-        """Figures by name."""
+    def statistics(self) -> dict[str, float]:
+        """Counters and gauges by name."""
 
     def traffic(self, for_s: float) -> list[tuple[str, int, int, int]]:
         """Paths with bytes read, fetched and written since the last call. Counting goes on for `for_s`."""
 
     def conflicts(self, *, clears: bool) -> list[dict[str, str | int]]:
-        """What the journal could not deliver as it was: path, reason, copy, at_s."""
+        """The write-back conflicts: path, reason, copy, at_s."""
 
     def root_fileid(self) -> int:
         """The inode number of the exported directory, according to the server."""
 
     def changed(self, fileids: Sequence[int]) -> None:
-        """Stop trusting what is known of these files and directories."""
+        """Invalidate the cached state of these files and directories."""
 
     def confirm(self, age_s: float, *, has_gap: bool) -> None:
         """All changes up to `age_s` ago were passed on. `has_gap`: changes before now may be missing."""

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
-# distutils: include_dirs = ctdbpy/cache /usr/include/fuse3
+# distutils: include_dirs = ctdbpy/cache/native /usr/include/fuse3
 # distutils: extra_compile_args = -std=c++20 -D_FILE_OFFSET_BITS=64
 # distutils: libraries = fuse3 sqlite3
-"""The mounted file system for Python. All its work is done by threads without Python, in `mount.hpp`."""
+"""The mounted file system for Python. All its work is done by threads without Python, in `native/`."""
 
 from libc.stdint cimport int64_t, uint16_t, uint64_t
 from libcpp cimport bool as cbool
@@ -22,7 +22,7 @@ cdef extern from "mount.hpp" namespace "ctdbpy_cache" nogil:
         uint16_t port, mount_port
         uint64_t limit
         double keep_free_percent, max_age_s, cut_after_s
-        cbool fails_when_cut, writes_back, has_news, sends_copies
+        cbool fails_when_cut, writes_back, has_change_stream, sends_copies
 
     cdef cppclass Item:
         string name
@@ -41,7 +41,7 @@ cdef extern from "mount.hpp" namespace "ctdbpy_cache" nogil:
         void start(const string &, const string &) except +
         int ended_fd()
         cbool stop(double)
-        cmap[string, double] figures()
+        cmap[string, double] statistics()
         cmap[string, Traffic] traffic(double)
         vector[Conflict] conflicts(cbool)
         uint64_t root_fileid()
@@ -58,13 +58,13 @@ cdef _check(int error, path):
         raise OSError(error, os.strerror(error), path)
 
 
-cdef class Mount:
+cdef class CacheMount:
     """One mounted export."""
 
     cdef CppMount *_mount
 
     def __cinit__(self, *, host, path, directory, port, mount_port, limit_bytes, keep_free_percent, max_age_s,
-                  fails_when_cut, writes_back, has_news, sends_copies):
+                  fails_when_cut, writes_back, has_change_stream, sends_copies):
         cdef Settings settings
         settings.host = host.encode()
         settings.path = os.fsencode(path)
@@ -76,7 +76,7 @@ cdef class Mount:
         settings.max_age_s = max_age_s
         settings.fails_when_cut = fails_when_cut
         settings.writes_back = writes_back
-        settings.has_news = has_news
+        settings.has_change_stream = has_change_stream
         settings.sends_copies = sends_copies
         try:
             with nogil:
@@ -89,8 +89,8 @@ cdef class Mount:
             with nogil:
                 del self._mount
 
-    def start(self, place, options):
-        cdef string where = os.fsencode(place), what = os.fsencode(options)
+    def start(self, mount_point, options):
+        cdef string where = os.fsencode(mount_point), what = os.fsencode(options)
         try:
             with nogil:
                 self._mount.start(where, what)
@@ -100,17 +100,17 @@ cdef class Mount:
     def fileno(self):
         return self._mount.ended_fd()
 
-    def stop(self, limit_s):
-        cdef double limit = limit_s
+    def stop(self, timeout_s):
+        cdef double limit = timeout_s
         cdef cbool is_clean
         with nogil:
             is_clean = self._mount.stop(limit)
         return is_clean
 
-    def figures(self):
+    def statistics(self):
         cdef cmap[string, double] found
         with nogil:
-            found = self._mount.figures()
+            found = self._mount.statistics()
         return {name.decode(): value for name, value in found}
 
     def traffic(self, double for_s):

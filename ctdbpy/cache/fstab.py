@@ -9,7 +9,7 @@ from typing import Final
 
 #: The kernel acts on these.
 FLAGS: Final = frozenset(("ro", "rw", "exec", "noexec", "suid", "nosuid", "dev", "nodev", "noatime"))
-#: mount(8) or systemd acts on these, or they say what holds anyway.
+#: mount(8) or systemd acts on these, or they are the default anyway.
 _OTHERS: Final = frozenset(
     ("", "defaults", "auto", "noauto", "nofail", "_netdev", "nouser", "comment", "relatime", "allow_other")
 )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The figures of a mount for Prometheus."""
+"""The Prometheus metrics of a mount."""
 
 from __future__ import annotations
 
@@ -30,17 +30,17 @@ _METRICS: Final = {
     "read_bytes": ("read_bytes_total", "Read by programs, apart from what the kernel had in memory"),
     "fetched_bytes": ("fetched_bytes_total", "Fetched from the main site"),
     "written_bytes": ("written_bytes_total", "Sent to the main site"),
-    "copied_bytes": ("copied_bytes_total", "Sent a second time in advance, because the line loses packets"),
+    "copied_bytes": ("copied_bytes_total", "Sent twice, because the WAN link loses packets"),
     "calls": ("calls_total", "Calls to the main site"),
     "repeated_calls": ("repeated_calls_total", "Calls sent again after a connection broke"),
-    "stale_answers": ("stale_answers_total", "Outdated answers given during cuts"),
+    "stale_answers": ("stale_answers_total", "Stale answers given during WAN outages"),
     "refused_locks": ("refused_locks_total", "Locks refused with ENOLCK"),
     "lost_locks": ("lost_locks_total", "Locks that the main site has given to another client"),
 }
 
 
 def offer(address: tuple[str, int], place: str, status: Callable[[], Message]) -> None:
-    """Answer HTTP at this address until the process ends. Raises ServiceError."""
+    """Serve the metrics over HTTP until the process exits. Raises ServiceError."""
     registry = CollectorRegistry()
     registry.register(_Figures(place, status))
     try:

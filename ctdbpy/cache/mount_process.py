@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The process behind one mount: it takes orders until the file system is unmounted."""
+"""The process behind one mount: it serves control requests until the file system is unmounted."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from ctdbpy.cache import reports
 from ctdbpy.cache.control import Answers, Listener, Message, socket_of
-from ctdbpy.cache.engine import Mount
+from ctdbpy.cache.engine import CacheMount
 from ctdbpy.cache.trees import Trees
 from ctdbpy.errors import ServiceError
 
@@ -29,10 +29,10 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("ctdbpy.cache")
 
-#: How long unsent writes may take when the cache is told to end.
+#: How long to wait for unsent writes at shutdown.
 _FINISH_S: Final = 60.0
 _UNMOUNT_LIMIT_S: Final = 20.0
-#: The first notice makes the cache ask again for all that it has learned, so programs should start after it.
+#: The first change notification invalidates all cached metadata, so programs should start after it.
 _FIRST_NOTICE_S: Final = 3.0
 _LOOK_S: Final = 1.0
 _TOP_FILES: Final = 15
@@ -67,9 +67,9 @@ class Order:
 
 
 def serve(order: Order, mounted: Callable[[], object]) -> int:
-    """Mount and serve until the end. Returns an exit code.
+    """Mount and serve until unmounted. Returns an exit code.
 
-    mounted: Called when programs can use the mount. Raises ServiceError if mounting fails.
+    on_mounted: Called when programs can use the mount. Raises ServiceError if mounting fails.
     """
     is_abandoned = _check_place(order.place)
     # Each file that a program has open takes a descriptor here, too.
@@ -94,7 +94,7 @@ def serve(order: Order, mounted: Callable[[], object]) -> int:
                 log.log(level, "'%s': %s", order.place, text)
             before = now
     if not service.mount.stop(_FINISH_S):
-        log.error("unmounted '%s', and the main site has not got all that was written there", order.place)
+        log.error("unmounted '%s', and some writes have not reached the main site", order.place)
         return 1
     if left := service.status()["journal_names"]:
         log.warning("the journal in '%s' keeps %d changes for the next mount", order.directory, left)
@@ -112,7 +112,7 @@ class _Service:
             from ctdbpy.cache import subscriber  # gRPC must be loaded after the fork
 
             self._hearing = subscriber.Hearing(order.api_hosts, order.api_path, order.credentials)
-        self.mount = Mount(
+        self.mount = CacheMount(
             host=order.host,
             path=order.path,
             directory=order.directory,
@@ -124,7 +124,7 @@ class _Service:
             fails_when_cut=order.fails_when_cut,
             writes_back=order.writes_back,
             sends_copies=order.sends_copies,
-            has_news=bool(order.api_hosts),
+            has_change_stream=bool(order.api_hosts),
         )
         self._trees = Trees(self.mount, order.directory)
 
@@ -144,7 +144,7 @@ class _Service:
         stack.enter_context(closing(self._trees)).start(order.max_age_s)
 
     def status(self) -> Message:
-        figures = self.mount.figures()
+        figures = self.mount.statistics()
         trouble = ""
         if self._hearing:
             trouble = self._hearing.trouble or ("" if figures["is_told"] else "the reports are late")
@@ -181,7 +181,7 @@ class _Service:
 
 
 def _catch_signals(stack: ExitStack) -> socket.socket:
-    """A socket that becomes readable when the process is told to end."""
+    """A socket that becomes readable on SIGTERM or SIGINT."""
     woken, wakes = map(stack.enter_context, socket.socketpair())
     wakes.setblocking(False)
     signal.set_wakeup_fd(wakes.fileno(), warn_on_full_buffer=False)
@@ -192,7 +192,7 @@ def _catch_signals(stack: ExitStack) -> socket.socket:
 
 
 def _check_place(place: str) -> bool:
-    """Whether a killed cache has left its mount there. Raises ServiceError if the place cannot be used."""
+    """Whether a killed cache has left its mount there. Raises ServiceError if the path cannot be used."""
     try:
         os.statvfs(place)  # the kernel could answer a stat from its memory
     except OSError as error:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the commands and the log say about a mount."""
+"""Formats a mount's status for the commands and the log."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def plain(text: str) -> str:
 
 
 def promise(status: Message) -> str:
-    """How old an answer may be now."""
+    """A sentence on how stale the cached data may be now."""
     if status["is_cut"]:
         return f"The main site is silent for {status['cut_s']:.0f} s: what is read may be older than that."
     if status.get("is_told"):
@@ -68,7 +68,7 @@ def top_lines(before: Message, now: Message, place: str) -> Iterator[str]:
 
 
 def progress_line(progress: Message) -> str:
-    """How far `warm`, `pin` or `drop` is."""
+    """The progress of `warm`, `pin` or `drop`."""
     return (
         f"{progress['files']:,} of {progress['found_files']:,} files, "
         f"{progress['bytes'] / _MB:,.1f} of {progress['found_bytes'] / _MB:,.1f} MB"
@@ -84,7 +84,7 @@ def conflict_lines(conflict: Message) -> Iterator[str]:
 
 
 def log_lines(before: Message, now: Message) -> Iterator[tuple[int, str]]:
-    """Level and text for what has changed between two looks at the status."""
+    """Level and text for what has changed between two polls of the status."""
     if any(before[name] != now[name] for name in ("is_cut", "is_told")):
         yield logging.WARNING if now["is_cut"] or now["news_trouble"] else logging.INFO, promise(now)
     for name, text in _warnings(now).items():

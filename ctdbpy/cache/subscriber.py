@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ctdbpy.admin.remote.watch import Follower
-from ctdbpy.cache.engine import Mount
+from ctdbpy.cache.engine import CacheMount
 from ctdbpy.errors import ClientError, ServiceError
 
 _END_LIMIT_S: Final = 5.0
@@ -29,18 +29,18 @@ class Hearing:
         self.trouble = "the API has not answered yet"
         self.has_answer = threading.Event()
 
-    def start(self, mount: Mount) -> None:
-        """Begin to follow."""
+    def start(self, mount: CacheMount) -> None:
+        """Start following the stream."""
         self._thread = threading.Thread(target=self._follow, args=(mount,), name="hearing", daemon=True)
         self._thread.start()
 
     def close(self) -> None:
-        """End the thread."""
+        """Stop the thread."""
         self._follower.close()
         if self._thread:
             self._thread.join(_END_LIMIT_S)
 
-    def _follow(self, mount: Mount) -> None:
+    def _follow(self, mount: CacheMount) -> None:
         for notice in self._follower:
             mount.changed(notice.inodes)
             if not notice.is_complete:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.cache.control import Answers
-from ctdbpy.cache.engine import Mount
+from ctdbpy.cache.engine import CacheMount
 from ctdbpy.errors import ServiceError
 
 log = logging.getLogger("ctdbpy.cache")
@@ -28,18 +28,18 @@ _THREADS: Final = 24
 _PART_BYTES: Final = 16 << 20
 _REPORT_S: Final = 0.25
 _REFRESH_S_MIN: Final = 5.0
-#: The pause between two walks over the pinned paths is at least so many times as long as a walk.
+#: The pause between two walks over the pinned paths is at least this many times as long as a walk.
 _REFRESH_PAUSE: Final = 4
 _REASONS: Final = {
     errno.ENOSPC: "the cache is full; see --size and --keep-free",
     errno.EAGAIN: "it changed while it was read",
-    errno.EHOSTDOWN: "the line to the main site is cut",
+    errno.EHOSTDOWN: "the WAN link to the main site is down",
 }
 
 
 @dataclass(slots=True)
 class Progress:
-    """How far a walk is. `failure` is the first one. `is_whole`: no readable file was missed."""
+    """The progress of a walk. `failure` is the first one. `is_whole`: no readable file was missed."""
 
     files: int = 0
     bytes: int = 0
@@ -66,7 +66,7 @@ class _Step:
 class Trees:
     """Walks trees for commands, and keeps the pinned ones up to date. Raises ServiceError."""
 
-    def __init__(self, mount: Mount, directory: str) -> None:
+    def __init__(self, mount: CacheMount, directory: str) -> None:
         self._mount = mount
         self._file = Path(directory, "pins.json")
         self._round = time.time_ns()
@@ -85,14 +85,14 @@ class Trees:
         threading.Thread(target=self._refresh, args=(max_age_s,), name="pins", daemon=True).start()
 
     def close(self) -> None:
-        """End all walks."""
+        """Cancel all walks."""
         self._is_closed = True
         self._woken.set()
 
     def warm(self, path: str) -> Answers:
         """Fetch a tree. Yields its progress, as `pin` and `drop` do."""
         self._check(path)
-        limit_bytes = self._mount.figures()["limit_bytes"]
+        limit_bytes = self._mount.statistics()["limit_bytes"]
         for progress in self._walk([path], partial(self._fetch, pins=False)):
             if progress["found_bytes"] > limit_bytes:
                 raise ServiceError(f"cannot keep all of '/{path}': it is larger than the cache; see --size")

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Threads that do what has to wait for the server. They begin when there is work.
+// A thread pool for tasks that wait for the server. Threads start on demand.
 #pragma once
 
 #include <condition_variable>
@@ -11,10 +11,10 @@
 
 namespace ctdbpy_cache {
 
-class Pool {
+class ThreadPool {
   public:
-    explicit Pool(size_t threads) : limit_(threads) {}
-    ~Pool() { stop(); }
+    explicit ThreadPool(size_t threads) : limit_(threads) {}
+    ~ThreadPool() { stop(); }
 
     void add(std::function<void()> task, bool is_urgent = false) {
         std::lock_guard lock(mutex_);

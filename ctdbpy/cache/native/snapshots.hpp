@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Files that another computer has changed while a program here was reading them.
+// Files that another host has changed while a program here was reading them.
 //
 // The program keeps the kernel's old inode, with its pages and with what the disk has of the old version. Later opens
 // get another inode. Where the old version is not here, reading ends with ESTALE. A file that has only grown is
@@ -7,13 +7,13 @@
 // the same.
 #pragma once
 
-#include "files.hpp"
+#include "file_ops.hpp"
 
 namespace ctdbpy_cache {
 
 class Snapshots {
   public:
-    Snapshots(Core &core, Names &names, Files &files) : core_(core), names_(names), files_(files) {}
+    Snapshots(Core &core, NamespaceOps &names, FileOps &files) : core_(core), names_(names), files_(files) {}
 
     int read(const NodePtr &node, const User &who, uint64_t offset, size_t size, std::string &bytes) {
         std::unique_lock lock(core_.mutex);
@@ -59,7 +59,7 @@ class Snapshots {
         std::string chunk;
         for (uint64_t at = offset; at < end; at = offset + bytes.size()) {
             size_t i = at / DataFile::CHUNK;
-            while (data->states[i] == DataFile::COMING)
+            while (data->states[i] == DataFile::FETCHING)
                 if (core_.wait(lock)) return false;
             if (data->states[i] == DataFile::ABSENT) return false;
             uint32_t sum = data->sums[i];
@@ -106,8 +106,8 @@ class Snapshots {
     }
 
     Core &core_;
-    Names &names_;
-    Files &files_;
+    NamespaceOps &names_;
+    FileOps &files_;
 };
 
 }  // namespace ctdbpy_cache

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// The kernel's side of FUSE: its attributes, the program behind a request, and news that it has not asked for.
+// The kernel's side of FUSE: its attributes, the program behind a request, and invalidation notifications.
 #pragma once
 
 #define FUSE_USE_VERSION 312
@@ -31,9 +31,9 @@ inline struct stat stat_of(const Attr &attr) {
 }
 
 // While a program waits for this thread, the thread notices if the program is killed.
-class Serving {
+class RequestScope {
   public:
-    explicit Serving(fuse_req_t request) {
+    explicit RequestScope(fuse_req_t request) {
         program_was_killed = [request] {
             if (!fuse_req_interrupted(request)) return false;
             std::ifstream status("/proc/" + std::to_string(fuse_req_ctx(request)->pid) + "/status");
@@ -43,7 +43,7 @@ class Serving {
             return true;  // it is gone
         };
     }
-    ~Serving() { program_was_killed = nullptr; }
+    ~RequestScope() { program_was_killed = nullptr; }
 };
 
 inline User who(fuse_req_t request) {
@@ -59,9 +59,9 @@ inline User who(fuse_req_t request) {
 
 // Makes the kernel ask again for the attributes of an inode. It does not wait.
 //
-// News never make the kernel drop names or pages. Those requests wait for locks that programs hold while they wait for
-// the cache, so a cache that is killed at such a moment would never end. Names get a short life instead, and pages are
-// dropped by the next open.
+// Notifications never make the kernel drop names or pages. Those requests wait for locks that programs hold while they
+// wait for the cache, so a cache that is killed at such a moment would never end. Names get a short life instead, and
+// pages are dropped by the next open.
 inline int drop_attributes(fuse_session *session, uint64_t id) {
     return fuse_lowlevel_notify_inval_inode(session, id, -1, 0);
 }

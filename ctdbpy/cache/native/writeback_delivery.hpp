@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Brings one row of the journal to the main site.
+// Delivers one row of the journal to the main site.
 //
 // A file is written under a temporary name and then takes the real one, so the main site never shows half of it. What
-// it replaces keeps a second name until it is certain that no other computer has changed it. Any step may be the last
-// before a cut or a crash: the next try finds out from these two names how far the last one got.
+// it replaces keeps a second name until it is certain that no other host has changed it. Any step may be the last
+// before a WAN outage or a crash: the next try finds out from these two names how far the last one got.
 #pragma once
 
 #include "journal.hpp"
@@ -19,12 +19,12 @@ class Delivery {
         : core_(core), source_(*core.source), row_(row), report_(std::move(report)) {}
 
     // Writes the content under the temporary name.
-    int upload(bool was_tried, Original &sent) {
+    int upload(bool was_tried, RemoteVersion &sent) {
         if (was_tried) {
             if (int error = discard(new_)) return error;
             if (int error = release_old()) return error;
         }
-        Made made;
+        NewEntry made;
         NewAttr wanted{.mode = row_.sets_owner ? 0600 : (row_.attr.mode & 0777) | 0600};
         int error = source_.create(who_, directory_, new_, wanted, std::nullopt, made, change_);
         if (!error && made.handle.empty()) error = source_.lookup(who_, directory_, new_, made);
@@ -42,16 +42,16 @@ class Delivery {
     }
 
     // Gives the uploaded file its name, or a name beside it. Returns ENODATA if it has to be uploaded again.
-    int publish(const Original &sent, bool was_tried, bool &is_conflict) {
-        Original waiting = sent;
-        int error = was_tried ? look(new_, waiting) : 0;
+    int publish(const RemoteVersion &sent, bool was_tried, bool &is_conflict) {
+        RemoteVersion waiting = sent;
+        int error = was_tried ? lookup_remote(new_, waiting) : 0;
         if (error) return error;
         if (waiting.handle.empty()) {
-            Original beside;
+            RemoteVersion beside;
             Attr attr;
             error = source_.getattr(who_, sent.handle, attr);
             if (error == ESTALE) return ENODATA;
-            if (!error) error = look(conflict_name(host()), beside);
+            if (!error) error = lookup_remote(conflict_name(host()), beside);
             is_conflict = beside.handle == sent.handle;
         } else {
             error = waiting.attr.nlink > 1 ? discard(new_) : take_name(sent, is_conflict);
@@ -64,16 +64,16 @@ class Delivery {
             if (int error = discard(new_)) return error;
             if (int error = release_old()) return error;
         }
-        Original now;
+        RemoteVersion now;
         if (row_.base.handle.empty()) return 0;
-        if (int error = look(name_, now); error || now.handle.empty()) return error;
+        if (int error = lookup_remote(name_, now); error || now.handle.empty()) return error;
         if (!now.is(row_.base)) return report_("removed here and changed at the main site, where it stays", "");
         int error = rename(name_, old_);
         return error && error != ENOENT ? error : release_old();
     }
 
     // Takes the temporary names away, as far as the server allows.
-    void give_up() {
+    void abort_delivery() {
         discard(new_);
         release_old();
     }
@@ -81,12 +81,12 @@ class Delivery {
   private:
     static constexpr size_t WRITERS_MAX = 16;
 
-    int take_name(const Original &sent, bool &is_conflict) {
-        Original now;
+    int take_name(const RemoteVersion &sent, bool &is_conflict) {
+        RemoteVersion now;
         if (!row_.base.handle.empty()) {
-            // It fails if the file is gone, or if the server allows no link. The next question decides in both cases.
+            // It fails if the file is gone, or if the server allows no link. The next query decides in both cases.
             if (link(row_.base.handle, old_) == EHOSTDOWN) return EHOSTDOWN;
-            if (int error = look(name_, now)) return error;
+            if (int error = lookup_remote(name_, now)) return error;
             if (now.is(row_.base)) return rename(new_, name_);
             if (now.handle == row_.base.handle)
                 if (int error = discard(old_)) return error;
@@ -98,7 +98,7 @@ class Delivery {
             int error = link(sent.handle, name_);  // unlike renaming, it never replaces a file
             if (!error) return discard(new_);
             if (error == EPERM || error == EOPNOTSUPP) {
-                if ((error = look(name_, now))) return error;
+                if ((error = lookup_remote(name_, now))) return error;
                 if (now.handle.empty()) return rename(new_, name_);
             } else if (error != EEXIST) {
                 return error;
@@ -110,9 +110,9 @@ class Delivery {
 
     // Removes the second name of the replaced file, unless the file was changed at the last moment.
     int release_old() {
-        Original old;
+        RemoteVersion old;
         if (row_.base.handle.empty()) return 0;
-        if (int error = look(old_, old); error || old.handle.empty()) return error;
+        if (int error = lookup_remote(old_, old); error || old.handle.empty()) return error;
         if (old.is(row_.base) || (old.attr.is_file() && old.attr.nlink > 1)) return discard(old_);
         return keep_beside(old_, "main", "changed at both sites; the copy is the main site's version");
     }
@@ -164,11 +164,11 @@ class Delivery {
     }
 
     // A name that does not exist is no error: `found` has no handle then.
-    int look(const std::string &name, Original &found) {
-        Made made;
+    int lookup_remote(const std::string &name, RemoteVersion &found) {
+        NewEntry made;
         int error = source_.lookup(who_, directory_, name, made);
         if (!error && !made.attr) error = source_.getattr(who_, made.handle, made.attr.emplace());
-        found = error ? Original{} : Original{made.handle, *made.attr};
+        found = error ? RemoteVersion{} : RemoteVersion{made.handle, *made.attr};
         return error == ENOENT ? 0 : error;
     }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
 // What the cache keeps on disk: one sparse file for each cached file, and a database that says what is in them.
 //
-// Nothing waits for the disk here. After a power cut the database is whole but may be older than the files, and files
+// Nothing waits for the disk here. After a power loss the database is whole but may be older than the files, and files
 // may lack what was written last: each chunk has a checksum, and a chunk that does not match counts as absent.
 #pragma once
 
@@ -12,12 +12,12 @@
 #include <set>
 #include <unordered_map>
 
-#include "database.hpp"
+#include "sqlite.hpp"
 #include "source.hpp"
 
 namespace ctdbpy_cache {
 
-// CRC-32C, by the processor's instruction if it has one.
+// CRC-32C, by the CPU's instruction if it has one.
 inline uint32_t crc32c_plain(uint32_t sum, const unsigned char *at, size_t count) {
     static const auto table = [] {
         std::array<uint32_t, 256> made{};
@@ -62,7 +62,7 @@ class Store;
 struct DataFile {
     static constexpr size_t CHUNK = 256 << 10;
     static constexpr uint64_t BYTES_MAX = 1ull << 40;  // the tables below take 20 MB then; longer files are not cached
-    enum State : uint8_t { ABSENT, COMING, HERE, UNCHECKED };
+    enum State : uint8_t { ABSENT, FETCHING, PRESENT, UNCHECKED };
 
     Store &store;
     int64_t id;
@@ -76,7 +76,7 @@ struct DataFile {
     ~DataFile();
     size_t length(size_t chunk) const { return size_t(std::min<uint64_t>(CHUNK, version.size - chunk * CHUNK)); }
 
-    bool is_fetching() const { return std::ranges::count(states, COMING); }
+    bool is_fetching() const { return std::ranges::count(states, FETCHING); }
 
     void resize(uint64_t size) {
         version.size = size;
@@ -124,7 +124,7 @@ class Store {
             throw std::runtime_error("cannot use the cache '" + directory +
                                      "': another mount uses it; give each mount a directory of its own");
         }
-        if (!open_database()) {  // only a copy is lost: begin anew
+        if (!open_database()) {  // only a copy is lost: start from scratch
             database_.close();
             std::filesystem::remove_all(directory + "/data", error);
             for (const char *end : {"", "-wal", "-shm"}) std::filesystem::remove(directory + "/index.db" + end, error);
@@ -141,7 +141,7 @@ class Store {
     }
 
     ~Store() {
-        tend();
+        tick();
         database_.close();
         close(lock_);
     }
@@ -171,7 +171,7 @@ class Store {
             }
             drop(id);
         }
-        if (!take_free_space(0)) return nullptr;
+        if (!reserve_free_space(0)) return nullptr;
         Query insert(database_, "INSERT INTO files (handle, size, mtime, ctime, used) VALUES (?, ?, ?, ?, ?)");
         insert.bind(handle).bind(version.size).bind(packed(version.mtime)).bind(packed(version.ctime));
         insert.bind(uint64_t(time(nullptr))).next();
@@ -210,7 +210,7 @@ class Store {
     }
 
     // Reserves room for a file to grow, and evicts other files if needed. Returns false if there is none.
-    bool take_room(int64_t id, uint64_t bytes) {
+    bool reserve_space(int64_t id, uint64_t bytes) {
         std::lock_guard lock(mutex_);
         if (!has_room(bytes)) evict(bytes);
         if (!has_room(bytes) || !sizes_.count(id)) return false;
@@ -220,7 +220,7 @@ class Store {
         return true;
     }
 
-    void return_room(int64_t id, uint64_t bytes) {
+    void release_space(int64_t id, uint64_t bytes) {
         std::lock_guard lock(mutex_);
         auto found = sizes_.find(id);
         if (found == sizes_.end()) return;
@@ -229,7 +229,7 @@ class Store {
     }
 
     // Whether the disk can take so many bytes of the journal, perhaps after cached files have gone.
-    bool take_free_space(uint64_t bytes) {
+    bool reserve_free_space(uint64_t bytes) {
         std::lock_guard lock(mutex_);
         if (!has_free(bytes)) evict(bytes);
         if (!has_free(bytes)) return false;
@@ -261,10 +261,10 @@ class Store {
         return query.is_ok();
     }
 
-    // Waits until the database as it is now would survive a power cut.
+    // Waits until the database as it is now would survive a power loss.
     bool sync() { return !Descriptor(::open((directory_ + "/index.db-wal").c_str(), O_RDONLY | O_CLOEXEC)).sync(); }
 
-    // What a directory held, for times without the server.
+    // What a directory held, for offline use.
     std::optional<std::string> listing(const std::string &handle) {
         std::lock_guard lock(mutex_);
         Query query(database_, "SELECT listing FROM directories WHERE handle = ?");
@@ -280,7 +280,7 @@ class Store {
     }
 
     // Called each second by one thread. Only this writes the database's log back, which waits for the disk.
-    void tend() {
+    void tick() {
         {
             std::lock_guard lock(mutex_);
             for (int64_t id : touched_) {

@@ -2,7 +2,8 @@
 // The journal of --write-back on disk: for each name what the main site should have there, and what it had before.
 //
 // It holds states, not a sequence of calls. So names can be delivered side by side, and a file that is saved ten times
-// during a cut crosses the line once. A row is on the disk before a program is told so, and its content before the row.
+// during a WAN outage crosses the WAN link once. A row is on the disk before a program is told so, and its content
+// before the row.
 #pragma once
 
 #include <random>
@@ -27,11 +28,11 @@ struct Content {
 using ContentPtr = std::shared_ptr<Content>;
 
 // One version of one file at the main site. Without a handle: no file.
-struct Original {
+struct RemoteVersion {
     Handle handle;
     Attr attr;
 
-    bool is(const Original &other) const {
+    bool is(const RemoteVersion &other) const {
         return handle == other.handle && attr.version().has_content_of(other.attr.version());
     }
 };
@@ -40,15 +41,15 @@ using Key = std::pair<Handle, std::string>;  // a directory, and a name in it
 
 struct Row {
     Key key;
-    std::string path;  // for people
+    std::string path;  // for messages
     User who;
-    Original base;       // what this computer has last seen under the name
+    RemoteVersion base;       // what this host has last seen under the name
     ContentPtr content;  // null: the name is removed
     Attr attr;           // only the first `attr.size` bytes of the content count
     bool sets_owner = false;
     uint64_t serial = 0;  // grows with each change
     std::string token;    // makes the temporary names of one delivery
-    Original sent;        // complete at the main site under its temporary name, and perhaps under the real one
+    RemoteVersion sent;        // complete at the main site under its temporary name, and perhaps under the real one
     uint64_t sent_serial = 0;
 };
 
@@ -105,7 +106,7 @@ class Journal {
     int grow(Content &content, uint64_t size) {
         if (size <= content.bytes) return 0;
         uint64_t more = size - content.bytes;
-        if (bytes_ + more > core_.settings.limit || !core_.store.take_free_space(more)) return ENOSPC;
+        if (bytes_ + more > core_.settings.limit || !core_.store.reserve_free_space(more)) return ENOSPC;
         content.bytes = size;
         bytes_ += more;
         return 0;

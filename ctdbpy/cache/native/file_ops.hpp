@@ -3,15 +3,15 @@
 #pragma once
 
 #include "chunks.hpp"
-#include "names.hpp"
+#include "namespace_ops.hpp"
 
 namespace ctdbpy_cache {
 
-class Files {
+class FileOps {
   public:
-    Files(Core &core, Names &names, Chunks &chunks) : core_(core), names_(names), chunks_(chunks) {}
+    FileOps(Core &core, NamespaceOps &names, Chunks &chunks) : core_(core), names_(names), chunks_(chunks) {}
 
-    // Fetches a small file whole, and the beginning of a large one. An open can still be tried again if the file has
+    // Fetches a small file whole, and the beginning of a large one. An open can still be retried if the file has
     // been changed or replaced; a read cannot. Called with the lock held.
     int prepare_reading(std::unique_lock<std::mutex> &lock, const NodePtr &node, const User &who) {
         chunks_.fetch_siblings(*node, who);
@@ -71,14 +71,14 @@ class Files {
     int write(const NodePtr &node, const User &who, std::optional<uint64_t> place, std::string_view bytes) {
         std::unique_lock lock(core_.mutex);
         uint64_t offset = place.value_or(node->attr.size);
-        if (!node->writing) node->writing = std::make_unique<Writing>();
+        if (!node->writing) node->writing = std::make_unique<PendingWrites>();
         // Later bytes for the same place must not arrive first.
         while (core_.unsent > Core::UNSENT_MAX || must_wait(*node->writing, offset, offset + bytes.size())) {
             send(node, true);
             if (core_.wait(lock)) return EINTR;
-            if (!node->writing) node->writing = std::make_unique<Writing>();
+            if (!node->writing) node->writing = std::make_unique<PendingWrites>();
         }
-        Writing &writing = *node->writing;
+        PendingWrites &writing = *node->writing;
         if (writing.error) return std::exchange(writing.error, 0);
         if (!writing.is_busy()) {
             writing.changes.clear();
@@ -99,7 +99,7 @@ class Files {
         store(lock, *node, offset, bytes);
         writing.storing--;
         send(node, false);
-        settle_if_done(node);
+        finish_writes(node);
         return 0;
     }
 
@@ -125,14 +125,14 @@ class Files {
     }
 
     // Sends writes that are a second old, although their file is still open.
-    void tend() {
+    void tick() {
         std::lock_guard lock(core_.mutex);
         std::vector<NodePtr> writers(core_.writers.begin(), core_.writers.end());
         for (const NodePtr &node : writers)
             if (node->writing && now_s() - node->writing->since_s > 1) send(node, true);
     }
 
-    // Waits until nothing is unsent, at most so long. Returns whether that is so.
+    // Waits until nothing is unsent, at most this long. Returns whether that is so.
     bool finish(double limit_s) {
         std::unique_lock lock(core_.mutex);
         for (double end_s = now_s() + limit_s; !core_.writers.empty() && now_s() < end_s;) {
@@ -180,7 +180,7 @@ class Files {
         int error = core_.source->read(who, node.handle, offset, SMALL, false, piece->bytes, attr);
         core_.counters.fetched_bytes += piece->bytes.size();
         lock.lock();
-        if (error == ESTALE) core_.doubt_name(node);
+        if (error == ESTALE) core_.invalidate_name(node);
         if (error) return error == EAGAIN ? 0 : error;
         core_.note(node, attr, asked_s);
         bool is_whole = piece->end() == std::min(offset + SMALL, attr.size);
@@ -191,15 +191,15 @@ class Files {
     }
 
     // Whether these bytes lie partly over others that are not at the main site yet.
-    static bool must_wait(const Writing &writing, uint64_t offset, uint64_t end) {
-        for (const auto &[begin, stop] : writing.under_way)
+    static bool must_wait(const PendingWrites &writing, uint64_t offset, uint64_t end) {
+        for (const auto &[begin, stop] : writing.in_flight)
             if (offset < stop && begin < end) return true;
         for (const Piece &piece : writing.queue)
             if (offset < piece.end() && piece.offset < end) return offset < piece.offset || end > piece.end();
         return false;
     }
 
-    void enqueue(Writing &writing, uint64_t offset, std::string_view bytes) {
+    void enqueue(PendingWrites &writing, uint64_t offset, std::string_view bytes) {
         for (Piece &piece : writing.queue)
             if (offset >= piece.offset && offset < piece.end()) {  // written again before it was sent
                 piece.bytes.replace(offset - piece.offset, bytes.size(), bytes);
@@ -229,24 +229,24 @@ class Files {
         if (end > old) data->resize(end);
         uint64_t growth = end > old ? end - std::max(old, offset) : 0;
         for (size_t i = first; i <= last; i++) {
-            while (data->states[i] == DataFile::COMING && core_.is_serving)
+            while (data->states[i] == DataFile::FETCHING && core_.is_serving)
                 core_.changed.wait_for(lock, std::chrono::milliseconds(250));
             uint64_t begin = i * DataFile::CHUNK, stop = std::max(begin, std::min(begin + DataFile::CHUNK, old));
             bool covers_all = offset <= begin && end >= stop, leaves_gap = offset > stop;
             // An unchecked chunk would have to be read first.
-            bool is_here = (data->states[i] == DataFile::HERE || covers_all || stop == begin) && !leaves_gap;
+            bool is_here = (data->states[i] == DataFile::PRESENT || covers_all || stop == begin) && !leaves_gap;
             if (data->states[i] == DataFile::ABSENT && offset < stop)  // it fills a hole
                 growth += std::min(end, stop) - std::max(offset, begin);
-            data->states[i] = is_here ? DataFile::HERE : DataFile::ABSENT;
+            data->states[i] = is_here ? DataFile::PRESENT : DataFile::ABSENT;
             data->sums[i] = 0;
         }
         size_t edge = old / DataFile::CHUNK;  // the chunk that was the last one is longer now
-        if (old % DataFile::CHUNK && edge < first && data->states[edge] != DataFile::COMING)
+        if (old % DataFile::CHUNK && edge < first && data->states[edge] != DataFile::FETCHING)
             data->states[edge] = DataFile::ABSENT;
         data->is_saved = false;
         if (first == last && data->states[first] == DataFile::ABSENT) return;
         lock.unlock();
-        bool is_kept = core_.store.take_room(data->id, growth) &&
+        bool is_kept = core_.store.reserve_space(data->id, growth) &&
                        pwrite(data->fd, bytes.data(), bytes.size(), off_t(offset)) == ssize_t(bytes.size());
         lock.lock();
         if (is_kept) return;
@@ -255,14 +255,14 @@ class Files {
 
     // Gives pieces to the senders: the full ones, or all. Called with the lock held.
     void send(const NodePtr &node, bool all) {
-        Writing *writing = node->writing.get();
+        PendingWrites *writing = node->writing.get();
         if (!writing) return;
-        bool is_short = writing->queue.size() == 1 && writing->under_way.empty();
+        bool is_short = writing->queue.size() == 1 && writing->in_flight.empty();
         while (!writing->queue.empty() &&
                (all || writing->queue.size() > 1 || writing->queue.front().bytes.size() >= PIECE)) {
             auto piece = std::make_shared<Piece>(std::move(writing->queue.front()));
             writing->queue.pop_front();
-            writing->under_way.emplace_back(piece->offset, piece->end());
+            writing->in_flight.emplace_back(piece->offset, piece->end());
             core_.senders.add(
                 [this, node, piece, is_short, who = writing->who] { deliver(node, *piece, who, is_short); });
         }
@@ -273,25 +273,25 @@ class Files {
         int error = core_.source->write(who, node->handle, piece.offset, piece.bytes, is_short, changes);
         core_.counters.written_bytes += piece.bytes.size();
         std::lock_guard lock(core_.mutex);
-        Writing &writing = *node->writing;
+        PendingWrites &writing = *node->writing;
         core_.unsent -= piece.bytes.size();
-        auto own = std::find(writing.under_way.begin(), writing.under_way.end(), std::pair(piece.offset, piece.end()));
-        writing.under_way.erase(own);
+        auto own = std::find(writing.in_flight.begin(), writing.in_flight.end(), std::pair(piece.offset, piece.end()));
+        writing.in_flight.erase(own);
         writing.changes.insert(writing.changes.end(), changes.begin(), changes.end());
-        if (error == ESTALE) core_.doubt_name(*node);
+        if (error == ESTALE) core_.invalidate_name(*node);
         if (error) {
             writing.error = node->write_error = error;
             writing.has_failed = true;
             node->failed_writes++;
         }
-        settle_if_done(node);
+        finish_writes(node);
     }
 
     // When nothing is unsent any more: keeps the cached content if the file is what the writes here have made of it.
     // Called with the lock held.
-    void settle_if_done(const NodePtr &node) {
+    void finish_writes(const NodePtr &node) {
         core_.changed.notify_all();
-        Writing &writing = *node->writing;
+        PendingWrites &writing = *node->writing;
         if (writing.is_busy()) return;
         core_.writers.erase(node);
         node->changed_here_s = now_s();
@@ -310,7 +310,7 @@ class Files {
             is_ours &= each.after && (each.before ? made.count(*each.before) != 0 : node->is_filled_here);
         if (latest) core_.set_attr(*node, *latest, writing.began_s);
         node->asked_s = now_s();
-        if (!latest || writing.has_failed) core_.doubt(*node);
+        if (!latest || writing.has_failed) core_.invalidate(*node);
         if (!is_ours) {
             node->data = nullptr;
             return core_.store.forget(node->handle);
@@ -320,7 +320,7 @@ class Files {
     }
 
     Core &core_;
-    Names &names_;
+    NamespaceOps &names_;
     Chunks &chunks_;
 };
 

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
 // Locks, all given by the main site's lock manager.
 //
-// The server never has to call this computer, which may be behind a firewall and has no rpc.statd. A program that waits
-// for a lock asks again and again. Held locks are asked for again every few seconds, which shows a restarted server's
+// The server never has to call this host, which may be behind a firewall and has no rpc.statd. A program that waits
+// for a lock polls. Held locks are asked for again every few seconds, which shows a restarted server's
 // grace period in time to reclaim them. Owners are noted on disk, so that the next mount frees the locks of a killed
 // one.
 #pragma once
 
 #include <random>
 
-#include "files.hpp"
+#include "file_ops.hpp"
 #include "nlm.hpp"
 
 namespace ctdbpy_cache {
@@ -22,7 +22,8 @@ class Locks {
         uint64_t id, file;
     };
 
-    Locks(Core &core, Files &files) : core_(core), files_(files), nlm_(core.settings.host, core.settings.cut_after_s) {
+    Locks(Core &core, FileOps &files)
+        : core_(core), files_(files), nlm_(core.settings.host, core.settings.cut_after_s) {
         std::string noted = core_.store.fact(fact_);
         for (Reader reader(noted); reader.left();) {
             auto holder = std::make_shared<Holder>();
@@ -33,14 +34,15 @@ class Locks {
         }
     }
 
-    // Locks or unlocks. `goes_on`: the program waits for the lock as long as this returns true.
-    int set(const NodePtr &node, const Owner &owner, const struct flock &wanted, const std::function<bool()> &goes_on) {
+    // Locks or unlocks. `keep_waiting`: the program waits for the lock as long as this returns true.
+    int set(const NodePtr &node, const Owner &owner, const struct flock &wanted,
+            const std::function<bool()> &keep_waiting) {
         if (int error = files_.flush(node, true)) return error;  // the next holder must find what was written
         bool is_unlock = wanted.l_type == F_UNLCK;
         HolderPtr holder = holder_of(*node, owner, !is_unlock);
         if (!holder) return is_unlock ? 0 : refuse();
         Range range = range_of(wanted);
-        int error = persist(goes_on, [&] {
+        int error = retry(keep_waiting, [&] {
             std::lock_guard lock(holder->mutex);
             if (is_unlock && holder->ranges.empty() && !holder->may_hold_more) return 0;
             int error = is_unlock ? nlm_.unlock(owner.who, node->handle, holder->number, range)
@@ -55,7 +57,7 @@ class Locks {
         node->asked_s = node->answered_s = now_s();
         core_.outdate(*node);
         core_.store.forget(node->handle);
-        core_.doubt(*node);
+        core_.invalidate(*node);
         return 0;
     }
 
@@ -63,7 +65,7 @@ class Locks {
         HolderPtr holder = holder_of(*node, owner, false);
         Range range = range_of(wanted);
         uint32_t number = holder ? holder->number : new_number();
-        int error = persist(nullptr, [&] { return nlm_.test(owner.who, node->handle, number, range); });
+        int error = retry(nullptr, [&] { return nlm_.test(owner.who, node->handle, number, range); });
         wanted.l_type = error != EAGAIN ? F_UNLCK : range.is_exclusive ? F_WRLCK : F_RDLCK;
         wanted.l_start = off_t(range.begin);
         wanted.l_len = range.end == Range::END ? 0 : off_t(range.end - range.begin);
@@ -71,28 +73,28 @@ class Locks {
         return error == EAGAIN ? 0 : error;
     }
 
-    // Ends the locks of an owner, or those taken through an open file. What fails now is tried again by `tend`.
+    // Ends the locks of an owner, or those taken through an open file. What fails now is retried by `tick`.
     void release(const NodePtr &node, std::optional<uint64_t> id, uint64_t file) {
         for (const HolderPtr &holder : holders_of(node->handle)) {
             if (!holder->is_open || (id ? holder->owner.id != *id : holder->owner.file != file)) continue;
             if (files_.flush(node, true)) continue;  // killed: the release of the file comes here again
             holder->is_open = false;
-            if (!core_.source->is_cut()) look_after(holder);
+            if (!core_.source->is_cut()) renew_or_release(holder);
         }
     }
 
-    // Whether another computer has got a lock that a program here believes to hold.
+    // Whether another host has got a lock that a program here believes to hold.
     bool is_lost(const NodePtr &node) {
         return std::ranges::any_of(holders_of(node->handle), [](auto &each) { return each->is_open && each->is_lost; });
     }
 
-    void tend() {
+    void tick() {
         std::lock_guard lock(mutex_);
         for (const auto &[handle, holder] : holders_) {
             if (holder->due_s > now_s()) continue;
             holder->due_s = INFINITY;
             keepers_.add([this, holder = holder] {
-                look_after(holder);
+                renew_or_release(holder);
                 holder->due_s = now_s() + RENEW_S;
             });
         }
@@ -105,7 +107,7 @@ class Locks {
         lock.unlock();
         for (const auto &[handle, holder] : holders) {
             holder->is_open = false;
-            if (core_.source->is_cut() || !look_after(holder)) break;
+            if (core_.source->is_cut() || !renew_or_release(holder)) break;
         }
         nlm_.stop();
         keepers_.stop();
@@ -143,17 +145,17 @@ class Locks {
         return ENOLCK;
     }
 
-    // Repeats a call during a grace period, during a cut if programs are to wait, and while the lock is taken.
-    int persist(const std::function<bool()> &goes_on, const std::function<int()> &call) {
+    // Repeats a call during a grace period, during a WAN outage if programs are to wait, and while the lock is taken.
+    int retry(const std::function<bool()> &keep_waiting, const std::function<int()> &call) {
         for (double pause_s = 0.05;; pause_s = std::min(2 * pause_s, 0.5)) {
             int error = call();
-            bool waits = error == EHOSTDOWN ? !core_.settings.fails_when_cut : error == EAGAIN && goes_on;
+            bool waits = error == EHOSTDOWN ? !core_.settings.fails_when_cut : error == EAGAIN && keep_waiting;
             if (!waits && error != EBUSY) return error == ENOLCK ? refuse() : error;
             if (waiters_ >= WAITERS_MAX) return refuse();
             waiters_++;
             std::this_thread::sleep_for(std::chrono::duration<double>(pause_s));
             waiters_--;
-            if (!core_.is_serving || (goes_on ? !goes_on() : program_was_killed())) return EINTR;
+            if (!core_.is_serving || (keep_waiting ? !keep_waiting() : program_was_killed())) return EINTR;
         }
     }
 
@@ -201,7 +203,7 @@ class Locks {
     }
 
     // Renews the locks of an owner, or frees them if it has closed the file. Returns whether the server has done it.
-    bool look_after(const HolderPtr &holder) {
+    bool renew_or_release(const HolderPtr &holder) {
         std::lock_guard lock(holder->mutex);
         const User &who = holder->owner.who;
         if (!holder->is_open) {
@@ -224,14 +226,14 @@ class Locks {
     }
 
     Core &core_;
-    Files &files_;
+    FileOps &files_;
     Nlm nlm_;
     const std::string fact_ = "locks " + core_.settings.path;
     std::mutex mutex_;
     std::multimap<Handle, HolderPtr> holders_;
     std::atomic<uint64_t> lost_ = 0;
     std::atomic<int> waiters_ = 0;
-    Pool keepers_{32};
+    ThreadPool keepers_{32};
 };
 
 }  // namespace ctdbpy_cache

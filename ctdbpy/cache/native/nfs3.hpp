@@ -30,7 +30,7 @@ class Nfs : public Source {
     double cut_since_s() override { return transport_.cut_since_s(); }
     void stop() override { transport_.stop(); }
 
-    Figures figures() override {
+    Statistics statistics() override {
         return {{"calls", double(transport_.calls())},
                 {"asked_again", double(transport_.asked_again())},
                 {"copied_bytes", double(transport_.copied_bytes())},
@@ -38,9 +38,9 @@ class Nfs : public Source {
     }
 
     int getattr(const User &who, const std::string &handle, Attr &attr,
-                Patience patience = Patience::NEEDED) override {
+                WaitPolicy policy = WaitPolicy::NEEDED) override {
         Reply reply;
-        int error = ask(1, who, Writer().opaque(handle), reply, 200, patience);
+        int error = ask(1, who, Writer().opaque(handle), reply, 200, policy);
         if (!error) attr = read_attr(reply.reader);
         return end(reply, error);
     }
@@ -55,10 +55,10 @@ class Nfs : public Source {
         return end(reply, error);
     }
 
-    int lookup(const User &who, const std::string &directory, const std::string &name, Made &found,
-               Patience patience = Patience::NEEDED) override {
+    int lookup(const User &who, const std::string &directory, const std::string &name, NewEntry &found,
+               WaitPolicy policy = WaitPolicy::NEEDED) override {
         Reply reply;
-        int error = ask(3, who, Writer().opaque(directory).opaque(name), reply, 300, patience);
+        int error = ask(3, who, Writer().opaque(directory).opaque(name), reply, 300, policy);
         if (!error) {
             found.handle = reply.reader.opaque(HANDLE_MAX);
             found.attr = read_optional_attr(reply.reader);
@@ -88,7 +88,7 @@ class Nfs : public Source {
             Reply reply;
             size_t at = bytes.size();
             CallPtr call = at % stripe ? nullptr : begun[at / stripe];
-            if ((error = ask(6, who, arguments(at), reply, length_at(at), Patience::NEEDED, call))) break;
+            if ((error = ask(6, who, arguments(at), reply, length_at(at), WaitPolicy::NEEDED, call))) break;
             std::optional<Attr> now = read_optional_attr(reply.reader);
             reply.reader.u32();
             is_end = reply.reader.u32();
@@ -115,7 +115,7 @@ class Nfs : public Source {
             while (!rest.empty()) {
                 Reply reply;
                 uint64_t place = offset + uint64_t(rest.data() - bytes.data());
-                int error = ask(7, who, write_arguments(handle, place, rest), reply, 200, Patience::NEEDED, call);
+                int error = ask(7, who, write_arguments(handle, place, rest), reply, 200, WaitPolicy::NEEDED, call);
                 changes.push_back(read_change(reply.reader));
                 size_t written = error ? 0 : std::min<size_t>(reply.reader.u32(), rest.size());
                 error = end(reply, error);
@@ -132,7 +132,7 @@ class Nfs : public Source {
     }
 
     int create(const User &who, const std::string &directory, const std::string &name, const NewAttr &wanted,
-               const std::optional<uint64_t> &verifier, Made &made, Change &change) override {
+               const std::optional<uint64_t> &verifier, NewEntry &made, Change &change) override {
         Writer arguments;
         arguments.opaque(directory).opaque(name).u32(verifier ? 2 : 0);
         if (verifier)
@@ -144,7 +144,8 @@ class Nfs : public Source {
         return error == EALREADY ? EEXIST : error;
     }
 
-    int mkdir(const User &who, const std::string &directory, const std::string &name, const NewAttr &wanted, Made &made,
+    int mkdir(const User &who, const std::string &directory, const std::string &name, const NewAttr &wanted,
+              NewEntry &made,
               Change &change) override {
         Writer arguments;
         arguments.opaque(directory).opaque(name);
@@ -153,7 +154,7 @@ class Nfs : public Source {
     }
 
     int symlink(const User &who, const std::string &directory, const std::string &name, const std::string &target,
-                Made &made, Change &change) override {
+                NewEntry &made, Change &change) override {
         Writer arguments;
         arguments.opaque(directory).opaque(name);
         write_new_attr(arguments, NewAttr{.mode = 0777});
@@ -161,7 +162,7 @@ class Nfs : public Source {
     }
 
     int mknod(const User &who, const std::string &directory, const std::string &name, mode_t mode, dev_t device,
-              const NewAttr &wanted, Made &made, Change &change) override {
+              const NewAttr &wanted, NewEntry &made, Change &change) override {
         bool is_device = S_ISCHR(mode) || S_ISBLK(mode);
         Writer arguments;
         arguments.opaque(directory).opaque(name);
@@ -201,22 +202,22 @@ class Nfs : public Source {
         return end(reply, error);
     }
 
-    int list(const User &who, const std::string &directory, std::vector<Listed> &listed, std::optional<Attr> &attr,
-             Patience patience) override {
+    int list(const User &who, const std::string &directory, std::vector<ListedEntry> &listed, std::optional<Attr> &attr,
+             WaitPolicy policy) override {
         uint64_t cookie = 0;
         std::string verifier(8, '\0');
         while (true) {
             Writer arguments;
             arguments.opaque(directory).u64(cookie).fixed(verifier).u32(DIRECTORY_BYTES).u32(DIRECTORY_BYTES);
             Reply reply;
-            int error = ask(17, who, arguments, reply, cookie ? DIRECTORY_BYTES : 4096, patience);
+            int error = ask(17, who, arguments, reply, cookie ? DIRECTORY_BYTES : 4096, policy);
             std::optional<Attr> now = read_optional_attr(reply.reader);
             if (error) return error;
             if (!cookie) attr = now;
             verifier = reply.reader.fixed(8);
             uint64_t before = cookie;
             while (reply.reader.u32()) {
-                Listed entry;
+                ListedEntry entry;
                 entry.fileid = reply.reader.u64();
                 entry.name = reply.reader.opaque(NAME_MAX_BYTES);
                 cookie = reply.reader.u64();
@@ -232,10 +233,10 @@ class Nfs : public Source {
         }
     }
 
-    int statfs(const User &who, const std::string &handle, struct statvfs &found, Patience patience) override {
+    int statfs(const User &who, const std::string &handle, struct statvfs &found, WaitPolicy policy) override {
         static constexpr uint64_t BLOCK = 4096;
         Reply reply;
-        int error = ask(18, who, Writer().opaque(handle), reply, 200, patience);
+        int error = ask(18, who, Writer().opaque(handle), reply, 200, policy);
         read_optional_attr(reply.reader);
         if (!error) {
             found.f_bsize = found.f_frsize = BLOCK;
@@ -256,7 +257,7 @@ class Nfs : public Source {
         auto call = [&](uint16_t port, uint32_t program, uint32_t version, uint32_t procedure,
                         const Writer &arguments) {
             Transport transport(host, port, 1, 0, limit_s);
-            CallPtr asked = transport.start(Kind::QUESTION, program, version, procedure, User{}, arguments.bytes, 0);
+            CallPtr asked = transport.start(Kind::QUERY, program, version, procedure, User{}, arguments.bytes, 0);
             int error = transport.finish(asked, true);
             if (error)
                 throw std::runtime_error("cannot mount '" + host + ":" + path + "': port " + std::to_string(port) +
@@ -284,9 +285,9 @@ class Nfs : public Source {
     static constexpr size_t STRIPES = 16, QUICK_LINKS = STRIPES + 4;  // some are recovering from a lost packet
 
     static Kind kind_of(uint32_t procedure, size_t bytes) {
-        bool is_question = procedure <= 6 && procedure != 2;  // up to READ, but SETATTR
-        is_question |= procedure >= 16 && procedure <= 20;    // from READDIR to PATHCONF
-        return bytes > 32 << 10 ? Kind::LONG : is_question ? Kind::QUESTION : Kind::CHANGE;
+        bool is_query = procedure <= 6 && procedure != 2;  // up to READ, but SETATTR
+        is_query |= procedure >= 16 && procedure <= 20;    // from READDIR to PATHCONF
+        return bytes > 32 << 10 ? Kind::LONG : is_query ? Kind::QUERY : Kind::CHANGE;
     }
 
     CallPtr begin(uint32_t procedure, const User &who, const Writer &arguments, size_t weight) {
@@ -296,14 +297,14 @@ class Nfs : public Source {
 
     bool gives_up() const { return fails_when_cut_ || sends_once; }
 
-    // `begun`: the call, if it is under way already. Its arguments are needed again if the server says "later".
+    // `begun`: the call, if it is in flight already. Its arguments are needed again if the server says "later".
     int ask(uint32_t procedure, const User &who, const Writer &arguments, Reply &reply, size_t weight,
-            Patience patience = Patience::NEEDED, CallPtr begun = nullptr) {
+            WaitPolicy policy = WaitPolicy::NEEDED, CallPtr begun = nullptr) {
         static constexpr uint32_t TRY_LATER = 10008;
         for (int pause_ms = 100;; pause_ms = std::min(2 * pause_ms, 2000)) {
-            if (patience == Patience::UNLESS_CUT && is_cut()) return EHOSTDOWN;
+            if (policy == WaitPolicy::UNLESS_CUT && is_cut()) return EHOSTDOWN;
             reply.call = begun ? begun : begin(procedure, who, arguments, weight);
-            int error = transport_.finish(reply.call, patience == Patience::UNLESS_CUT || gives_up());
+            int error = transport_.finish(reply.call, policy == WaitPolicy::UNLESS_CUT || gives_up());
             if (error) return error;
             reply.reader = Reader(reply.call->answer());
             uint32_t status = reply.reader.u32();
@@ -341,7 +342,7 @@ class Nfs : public Source {
 
     static int end(const Reply &reply, int error) { return error ? error : reply.reader.is_whole() ? 0 : EBADMSG; }
 
-    int make(uint32_t procedure, const User &who, const Writer &arguments, Made &made, Change &change) {
+    int make(uint32_t procedure, const User &who, const Writer &arguments, NewEntry &made, Change &change) {
         Reply reply;
         int error = ask(procedure, who, arguments, reply, 400);
         if (!error) {

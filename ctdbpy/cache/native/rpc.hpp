@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Calls to an RPC server (RFC 5531): many under way, over several TCP connections, which one thread looks after.
+// Calls to an RPC server (RFC 5531): many in flight, over several TCP connections, which one thread manages.
 //
 // A connection that breaks or falls silent is opened again, and its calls are sent again in their order. A call knows
-// that it was repeated, because its first sending may have been carried out. Questions change nothing, so they are also
+// that it was repeated, because its first sending may have been carried out. Queries change nothing, so they are also
 // asked again on another connection when their answer takes longer than usual: a packet may be lost.
 //
 // Small calls have connections of their own, so that they never wait behind long ones.
@@ -29,19 +29,19 @@
 #include <thread>
 #include <vector>
 
-#include "call.hpp"
-#include "copies.hpp"
+#include "rpc_call.hpp"
+#include "packet_duplication.hpp"
 #include "tcp.hpp"
 
 namespace ctdbpy_cache {
 
 class Transport {
   public:
-    // Without any answer for `cut_after_s`, the line counts as cut. `sends_copies`: see `Copies`.
+    // Without any answer for `cut_after_s`, the WAN link counts as down. `sends_copies`: see `PacketDuplicator`.
     Transport(const std::string &host, uint16_t port, size_t quick_links, size_t long_links, double cut_after_s,
               bool sends_copies = false)
         : cut_after_s_(cut_after_s), quick_links_(quick_links), sends_copies_(sends_copies),
-          links_(quick_links + long_links), copies_(port) {
+          links_(quick_links + long_links), duplicator_(port) {
         addrinfo hints{}, *found = nullptr;
         hints.ai_socktype = SOCK_STREAM;
         int error = getaddrinfo(host.c_str(), std::to_string(port).c_str(), &hints, &found);
@@ -94,18 +94,19 @@ class Transport {
             call->error = EHOSTDOWN;
             return call;
         }
-        if (kind == Kind::CHANGE && quick_links_ > 1 && usual_s_ > FAR_S) call->chase_s = call->began_s + usual_s_ / 10;
-        if (call->chase_s && sends_copies_ && has_only_questions()) begin_copies();
+        if (kind == Kind::CHANGE && quick_links_ > 1 && usual_s_ > FAR_S)
+            call->tail_probe_s = call->began_s + usual_s_ / 10;
+        if (call->tail_probe_s && sends_copies_ && has_only_queries()) begin_copies();
         enqueue(call);
         calls_++;
         return call;
     }
 
-    // Waits for the answer. Returns 0 or an errno: EHOSTDOWN if the line is cut and `gives_up_when_cut`, EINTR if the
-    // program was killed.
+    // Waits for the answer. Returns 0 or an errno: EHOSTDOWN if the WAN link is down and `gives_up_when_cut`, EINTR if
+    // the program was killed.
     int finish(const CallPtr &call, bool gives_up_when_cut) {
         std::unique_lock lock(mutex_);
-        if (call->chase_s) send_copies();  // only now, so that copies do not delay the other stripes of a write
+        if (call->tail_probe_s) send_copies();  // only now, so that copies do not delay the other stripes of a write
         while (!call->is_done) {
             if (call->second && call->second->is_done) {
                 std::swap(call->reply, call->second->reply);
@@ -116,15 +117,15 @@ class Transport {
             int error = is_stopping_ ? ESHUTDOWN : gives_up_when_cut && is_cut_ ? EHOSTDOWN : 0;
             if (!error) {
                 double wait_s = 0.25;
-                if (call->kind == Kind::QUESTION && !call->second && !is_cut_) {
+                if (call->kind == Kind::QUERY && !call->second && !is_cut_) {
                     wait_s = std::min(wait_s, call->again_s - now_s());
                     if (wait_s <= 0) {
                         ask_again(call);
                         continue;
                     }
                 }
-                if (call->chase_s && call->chase_s <= now_s()) chase(*call);
-                if (call->chase_s) wait_s = std::min(wait_s, call->chase_s - now_s());
+                if (call->tail_probe_s && call->tail_probe_s <= now_s()) send_tail_probe(*call);
+                if (call->tail_probe_s) wait_s = std::min(wait_s, call->tail_probe_s - now_s());
                 call->ended.wait_for(lock, std::chrono::duration<double>(wait_s));
                 if (call->is_done || !program_was_killed || wait_s < 0.25) continue;
                 lock.unlock();
@@ -151,23 +152,23 @@ class Transport {
         return is_cut_;
     }
 
-    // When the server last answered, if the line is cut. Otherwise 0.
+    // When the server last answered, if the WAN link is down. Otherwise 0.
     double cut_since_s() {
         std::lock_guard lock(mutex_);
-        return is_cut_ ? heard_s_ : 0;
+        return is_cut_ ? received_s_ : 0;
     }
 
     uint64_t calls() const { return calls_; }
     uint64_t repeated() const { return repeated_; }
     uint64_t asked_again() const { return asked_again_; }
-    uint64_t copied_bytes() const { return copies_.bytes(); }
+    uint64_t copied_bytes() const { return duplicator_.bytes(); }
 
   private:
     static constexpr uint32_t WAKE = ~0u;
     static constexpr size_t REPLY_MAX = (1 << 20) + (64 << 10);
     static constexpr int LOOK_MS = 100;
     static constexpr double CONNECT_LIMIT_S = 3, PAUSE_S_MAX = 2, AGAIN_S_MIN = 0.05, ROUND = 20e3;
-    static constexpr double FAR_S = 0.02;  // on a shorter line, one more round trip does not matter
+    static constexpr double FAR_S = 0.02;  // on a shorter WAN link, one more round trip does not matter
     enum State { CLOSED, CONNECTING, OPEN };
 
     struct Link {
@@ -178,7 +179,7 @@ class Transport {
         size_t written = 0;  // of the first call in `outgoing`
         std::deque<CallPtr> outgoing;
         std::map<uint32_t, CallPtr> waiting;
-        double heard_s = 0, since_s = 0, retry_s = 0, pause_s = 0;
+        double received_s = 0, since_s = 0, retry_s = 0, pause_s = 0;
         uint64_t acknowledged = 0;
         uint32_t losses = 0;
         CallPtr probe;
@@ -218,44 +219,44 @@ class Transport {
     }
 
     // A change must not be sent twice: a late copy could undo a newer change. But TCP notices a lost packet sooner if
-    // another one follows. So an empty call follows the changes that are under way, and its reply follows theirs.
-    void chase(Call &due) {
+    // another one follows. So an empty call follows the changes that are in flight, and its reply follows theirs.
+    void send_tail_probe(Call &due) {
         for (Link &link : links_) {
             bool is_needed = false;
-            for (auto &[xid, call] : link.waiting) is_needed |= std::exchange(call->chase_s, 0) != 0;
+            for (auto &[xid, call] : link.waiting) is_needed |= std::exchange(call->tail_probe_s, 0) != 0;
             if (is_needed) send_empty_call(link)->is_abandoned = true;
         }
-        due.chase_s = 0;
+        due.tail_probe_s = 0;
         send_copies();  // of these calls, and of packets that had to wait for the network device
     }
 
-    static bool awaits_more_than_questions(const Link &link) {
+    static bool awaits_more_than_queries(const Link &link) {
         return std::ranges::any_of(link.waiting, [](const auto &each) {
-            return each.second->kind != Kind::QUESTION && !each.second->is_abandoned;
+            return each.second->kind != Kind::QUERY && !each.second->is_abandoned;
         });
     }
 
-    bool has_only_questions() const { return std::ranges::none_of(links_, awaits_more_than_questions); }
+    bool has_only_queries() const { return std::ranges::none_of(links_, awaits_more_than_queries); }
 
     void note_losses(Link &link) {
         if (link.state != OPEN) return;
         uint32_t losses = losses_of(info_of(link.fd));
-        if (std::exchange(link.losses, losses) != losses) copies_.note_loss();
+        if (std::exchange(link.losses, losses) != losses) duplicator_.note_loss();
     }
 
     void begin_copies() {
         for (Link &link : links_) note_losses(link);
-        copies_.begin();
+        duplicator_.begin();
     }
 
     // Only for open connections: a packet of a closed one could complete an old write after a newer one.
     void send_copies() {
-        if (!copies_.are_wanted()) return;
+        if (!duplicator_.are_wanted()) return;
         std::set<uint16_t> ports;
         for (size_t i = 0; i < quick_links_; i++)
-            if (links_[i].state == OPEN && awaits_more_than_questions(links_[i]))
+            if (links_[i].state == OPEN && awaits_more_than_queries(links_[i]))
                 ports.insert(local_port_of(links_[i].fd));
-        copies_.send(ports);
+        duplicator_.send(ports);
     }
 
     // Gives the call to the open connection with the least to do. The first ones are preferred: TCP sends faster on a
@@ -272,12 +273,12 @@ class Transport {
         bool is_open = best != end;
         Link &link = links_[is_open ? best : any];
         call->link = is_open ? best : any;
-        // Each ROUND of bytes takes about a round trip, as long as TCP does not know the line.
+        // Each ROUND of bytes takes about a round trip, as long as TCP does not know the WAN link.
         call->again_s = call->began_s + std::max(AGAIN_S_MIN, 1.6 * usual_s_) * (1 + double(link.load) / ROUND);
         link.load += call->weight;
         add(link, call);
         bool must_open = !is_open || links_[any].state == CLOSED;
-        if (must_open) look_s_ = 0;
+        if (must_open) poll_s_ = 0;
         if (must_open || pending_++ == 0) wake();
     }
 
@@ -327,8 +328,8 @@ class Transport {
             {
                 std::lock_guard lock(mutex_);
                 if (is_stopping_) return;
-                wait_ms = look_after_links();
-                unused = copies_.take_unused_tap();
+                wait_ms = maintain_links();
+                unused = duplicator_.take_unused_tap();
             }
             unused = nullptr;
             int count = epoll_wait(epoll_, events, 32, wait_ms);
@@ -343,33 +344,33 @@ class Transport {
         }
     }
 
-    // Opens connections, and gives up silent ones. Returns how long the thread may sleep.
-    int look_after_links() {
+    // Opens connections, and closes silent ones. Returns how long the thread may sleep.
+    int maintain_links() {
         double now = now_s(), oldest_s = now;
-        if (now < look_s_) return LOOK_MS;
-        look_s_ = now + LOOK_MS * 1e-3 / 2;
+        if (now < poll_s_) return LOOK_MS;
+        poll_s_ = now + LOOK_MS * 1e-3 / 2;
         size_t pending = 0;
         for (Link &link : links_) {
             bool has_work = !link.outgoing.empty() || !link.waiting.empty();
             pending += link.outgoing.size() + link.waiting.size();
             if (has_work) oldest_s = std::min(oldest_s, link.since_s);
             if (link.state == CLOSED && (has_work || link.is_wanted || is_cut_) && now >= link.retry_s) open(link);
-            if (link.state == CONNECTING && now - link.heard_s > CONNECT_LIMIT_S) fail(link);
+            if (link.state == CONNECTING && now - link.received_s > CONNECT_LIMIT_S) fail(link);
             if (link.state != OPEN || !has_work) continue;
             if (tcp_info info = info_of(link.fd); info.tcpi_bytes_acked != link.acknowledged) {
                 link.acknowledged = info.tcpi_bytes_acked;
-                link.heard_s = now;
-                // The kernel of a paused server acknowledges calls, too. So only a long request under way counts.
-                if (info.tcpi_unacked > 1) heard_s_ = now;
+                link.received_s = now;
+                // The kernel of a paused server acknowledges calls, too. So only a long request in flight counts.
+                if (info.tcpi_unacked > 1) received_s_ = now;
             }
-            double silent_s = now - std::max(link.heard_s, link.since_s);
+            double silent_s = now - std::max(link.received_s, link.since_s);
             // A server that takes long for one call still answers this one.
             if (silent_s > cut_after_s_ / 3 && !link.probe) link.probe = send_empty_call(link);
             if (silent_s > cut_after_s_) fail(link);
         }
         pending_ = pending;
         if (pending && usual_s_ > FAR_S) renew_narrow_link(now);
-        if (pending && !is_cut_ && now - std::max(heard_s_, oldest_s) > cut_after_s_) {
+        if (pending && !is_cut_ && now - std::max(received_s_, oldest_s) > cut_after_s_) {
             is_cut_ = true;
             for (const CallPtr &call : all_calls()) call->ended.notify_all();
         }
@@ -393,9 +394,9 @@ class Transport {
         link.fd = socket(address.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
         if (link.fd < 0) return fail(link);
         set_tcp_options(link.fd, size_t(&link - links_.data()) < quick_links_);
-        take_reserved_port(link.fd, address.ss_family);
+        bind_reserved_port(link.fd, address.ss_family);
         socklen_t length = address.ss_family == AF_INET6 ? sizeof(sockaddr_in6) : sizeof(sockaddr_in);
-        link.heard_s = now_s();
+        link.received_s = now_s();
         if (connect(link.fd, reinterpret_cast<const sockaddr *>(&address), length) && errno != EINPROGRESS)
             return fail(link);
         link.state = CONNECTING;
@@ -406,7 +407,7 @@ class Transport {
     }
 
     // Many servers answer only root's ports. Without the privilege any other port is taken.
-    void take_reserved_port(int fd, int family) {
+    void bind_reserved_port(int fd, int family) {
         static constexpr int FIRST = 665, LAST = 1023;
         for (int tries = FIRST; tries <= LAST; tries++) {
             if (port_ < FIRST || port_ > LAST) port_ = FIRST + int(next_xid_ % (LAST - FIRST));
@@ -461,7 +462,7 @@ class Transport {
             if (!(events & EPOLLOUT)) return;
             link.state = OPEN;
             link.acknowledged = link.losses = 0;
-            link.heard_s = link.since_s = now_s();
+            link.received_s = link.since_s = now_s();
             send_some(link);
             return;
         }
@@ -470,7 +471,7 @@ class Transport {
         std::lock_guard lock(mutex_);
         if (!is_ok) return fail(link);
         if (events & EPOLLIN) {  // perhaps a part of a long reply
-            link.heard_s = heard_s_ = now_s();
+            link.received_s = received_s_ = now_s();
             if (std::exchange(is_cut_, false))
                 for (Link &each : links_) each.retry_s = 0;
         }
@@ -549,10 +550,10 @@ class Transport {
         if (call->is_abandoned) return;
         link.load -= call->weight;
         call->is_done = true;
-        if (call->kind == Kind::QUESTION && call->weight < 4096)
+        if (call->kind == Kind::QUERY && call->weight < 4096)
             usual_s_ += 0.1 * (std::min(now_s() - call->began_s, 2 * usual_s_ + 0.01) - usual_s_);
         if (call->kind == Kind::CHANGE && call->weight >= 4096 && usual_s_ > FAR_S)
-            copies_.note_write((now_s() - call->began_s) / std::max(FAR_S, info_of(link.fd).tcpi_min_rtt * 1e-6));
+            duplicator_.note_write((now_s() - call->began_s) / std::max(FAR_S, info_of(link.fd).tcpi_min_rtt * 1e-6));
         if (is_denied) {
             call->error = EACCES;
         } else {
@@ -572,13 +573,13 @@ class Transport {
     const bool sends_copies_;
     std::vector<sockaddr_storage> addresses_;
     std::vector<Link> links_;
-    Copies copies_;
+    PacketDuplicator duplicator_;
     std::mutex mutex_;
     size_t address_ = 0, pending_ = 0;
     int epoll_ = -1, wake_ = -1, port_ = 0;
     uint32_t next_xid_ = 0;
     bool is_stopping_ = false, is_cut_ = false;
-    double heard_s_ = now_s(), look_s_ = 0, renew_s_ = 0, usual_s_ = 0.1;
+    double received_s_ = now_s(), poll_s_ = 0, renew_s_ = 0, usual_s_ = 0.1;
     std::atomic<uint64_t> calls_ = 0, repeated_ = 0, asked_again_ = 0;
     std::thread thread_;
 };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// A directory of this computer as the source: a file system that the kernel has mounted already.
+// A directory of this host as the source: a file system that the kernel has mounted already.
 //
 // Each call runs with the ids of the program's user. A handle holds the inode number and the time of birth, and a table
 // says under which names it was seen. No call follows a symbolic link or leaves the file system.
@@ -17,17 +17,17 @@
 
 namespace ctdbpy_cache {
 
-class Local : public Source {
+class LocalSource : public Source {
   public:
-    explicit Local(const std::string &path) : top_(open(path.c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC)) {
-        Made made;
+    explicit LocalSource(const std::string &path) : top_(open(path.c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC)) {
+        NewEntry made;
         if (int error = top_.error ? top_.error : examine(top_.fd, "", made))
             throw std::runtime_error("cannot mount '" + path + "': " + strerror(error));
         root_ = made.handle;
     }
 
     Handle root() override { return root_; }
-    Figures figures() override {
+    Statistics statistics() override {
         return {{"calls", double(calls_)}, {"asked_again", 0}, {"copied_bytes", 0}, {"repeated_calls", 0}};
     }
 
@@ -36,7 +36,7 @@ class Local : public Source {
         names_.erase(handle);
     }
 
-    int getattr(const User &who, const Handle &handle, Attr &attr, Patience) override {
+    int getattr(const User &who, const Handle &handle, Attr &attr, WaitPolicy) override {
         return with(who, handle, [&](int, const Attr &now) {
             attr = now;
             return 0;
@@ -61,7 +61,7 @@ class Local : public Source {
         });
     }
 
-    int lookup(const User &who, const Handle &directory, const std::string &name, Made &made, Patience) override {
+    int lookup(const User &who, const Handle &directory, const std::string &name, NewEntry &made, WaitPolicy) override {
         return with(who, directory, [&](int fd, const Attr &) { return enter(directory, fd, name, made); });
     }
 
@@ -90,27 +90,27 @@ class Local : public Source {
     }
 
     int create(const User &who, const Handle &directory, const std::string &name, const NewAttr &wanted,
-               const std::optional<uint64_t> &verifier, Made &made, Change &change) override {
+               const std::optional<uint64_t> &verifier, NewEntry &made, Change &change) override {
         int flags = O_WRONLY | O_CREAT | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC;
         flags |= (verifier ? O_EXCL : 0) | (wanted.size ? O_TRUNC : 0);
         return make(who, directory, name, made, change,
                     [&](int fd) { return Descriptor(openat(fd, name.c_str(), flags, *wanted.mode)).error; });
     }
 
-    int mkdir(const User &who, const Handle &directory, const std::string &name, const NewAttr &wanted, Made &made,
+    int mkdir(const User &who, const Handle &directory, const std::string &name, const NewAttr &wanted, NewEntry &made,
               Change &change) override {
         return make(who, directory, name, made, change,
                     [&](int fd) { return result(mkdirat(fd, name.c_str(), *wanted.mode)); });
     }
 
     int symlink(const User &who, const Handle &directory, const std::string &name, const std::string &target,
-                Made &made, Change &change) override {
+                NewEntry &made, Change &change) override {
         return make(who, directory, name, made, change,
                     [&](int fd) { return result(symlinkat(target.c_str(), fd, name.c_str())); });
     }
 
     int mknod(const User &who, const Handle &directory, const std::string &name, mode_t mode, dev_t device,
-              const NewAttr &, Made &made, Change &change) override {
+              const NewAttr &, NewEntry &made, Change &change) override {
         return make(who, directory, name, made, change,
                     [&](int fd) { return result(mknodat(fd, name.c_str(), mode, device)); });
     }
@@ -125,7 +125,7 @@ class Local : public Source {
                const std::string &new_name, Change &from_change, Change &to_change, bool &) override {
         return changing(who, from, from_change, [&](int old) {
             // Other threads have to find the file right after the renaming.
-            if (Made made; !examine(old, name, made)) remember(made.handle, {to, new_name});
+            if (NewEntry made; !examine(old, name, made)) remember(made.handle, {to, new_name});
             return changing(who, to, to_change,
                             [&](int fd) { return result(renameat(old, name.c_str(), fd, new_name.c_str())); });
         });
@@ -133,7 +133,7 @@ class Local : public Source {
 
     int link(const User &who, const Handle &handle, const Handle &directory, const std::string &name,
              std::optional<Attr> &attr, Change &change, bool &) override {
-        Made made;
+        NewEntry made;
         int error = with(who, handle, [&](int file, const Attr &) {
             return make(who, directory, name, made, change, [&](int fd) {
                 return result(linkat(AT_FDCWD, path_to(file).c_str(), fd, name.c_str(), AT_SYMLINK_FOLLOW));
@@ -143,8 +143,8 @@ class Local : public Source {
         return error;
     }
 
-    int list(const User &who, const Handle &directory, std::vector<Listed> &listed, std::optional<Attr> &attr,
-             Patience) override {
+    int list(const User &who, const Handle &directory, std::vector<ListedEntry> &listed, std::optional<Attr> &attr,
+             WaitPolicy) override {
         return with(who, directory, [&](int fd, const Attr &now) {
             attr = now;
             std::unique_ptr<DIR, int (*)(DIR *)> stream(opendir(path_to(fd).c_str()), closedir);
@@ -154,14 +154,14 @@ class Local : public Source {
                 dirent *entry = readdir(stream.get());
                 if (!entry) return errno;
                 std::string name = entry->d_name;
-                Made made;
+                NewEntry made;
                 if (name == "." || name == ".." || enter(directory, fd, name, made) == ENOENT) continue;
                 listed.push_back({name, made.handle, entry->d_ino, made.attr});
             }
         });
     }
 
-    int statfs(const User &, const Handle &, struct statvfs &found, Patience) override {
+    int statfs(const User &, const Handle &, struct statvfs &found, WaitPolicy) override {
         return result(fstatvfs(top_.fd, &found));
     }
 
@@ -198,7 +198,7 @@ class Local : public Source {
         return opened;
     }
 
-    static int examine(int fd, const std::string &name, Made &made) {
+    static int examine(int fd, const std::string &name, NewEntry &made) {
         static constexpr mode_t TYPES[] = {0, S_IFREG, S_IFDIR, S_IFBLK, S_IFCHR, S_IFLNK, S_IFSOCK, S_IFIFO};
         struct statx x{};
         if (statx(fd, name.c_str(), AT_EMPTY_PATH | AT_SYMLINK_NOFOLLOW, STATX_BASIC_STATS | STATX_BTIME, &x))
@@ -224,7 +224,7 @@ class Local : public Source {
         return 0;
     }
 
-    int enter(const Handle &directory, int fd, const std::string &name, Made &made) {
+    int enter(const Handle &directory, int fd, const std::string &name, NewEntry &made) {
         int error = examine(fd, name, made);
         if (!error) remember(made.handle, {directory, name});
         return error;
@@ -239,7 +239,7 @@ class Local : public Source {
     }
 
     // Opens what the handle stands for with O_PATH. Returns -1 and sets errno if none of its names leads there.
-    int find(const Handle &handle, Made &made, int &steps_left) {
+    int find(const Handle &handle, NewEntry &made, int &steps_left) {
         if (handle == root_) return examine(top_.fd, "", made) ? -1 : fcntl(top_.fd, F_DUPFD_CLOEXEC, 0);
         std::vector<Name> names;
         {
@@ -264,7 +264,7 @@ class Local : public Source {
         calls_++;
         int error = EPERM, steps_left = STEPS_MAX;
         if (become(who)) {
-            Made made;
+            NewEntry made;
             Descriptor found(find(handle, made, steps_left));
             error = found.error ? found.error : action(found.fd, *made.attr);
         }
@@ -275,14 +275,14 @@ class Local : public Source {
     int changing(const User &who, const Handle &handle, Change &change, const std::function<int(int)> &action) {
         return with(who, handle, [&](int fd, const Attr &before) {
             int error = action(fd);
-            Made made;
+            NewEntry made;
             examine(fd, "", made);
             change = {before.version(), made.attr};
             return error;
         });
     }
 
-    int make(const User &who, const Handle &directory, const std::string &name, Made &made, Change &change,
+    int make(const User &who, const Handle &directory, const std::string &name, NewEntry &made, Change &change,
              const std::function<int(int)> &action) {
         return changing(who, directory, change, [&](int fd) {
             int error = action(fd);

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// The names that wait in the journal: shown to programs at once, delivered in the background, and then given back to
-// the cache.
+// The write-back queue. A name in the journal is visible to programs at once, delivered in the background, and then
+// given back to the cache.
 //
 // Locks are taken in this order: a draft's, the backlog's, the core's.
 #pragma once
 
 #include "chunks.hpp"
-#include "delivery.hpp"
-#include "names.hpp"
+#include "writeback_delivery.hpp"
+#include "namespace_ops.hpp"
 
 namespace ctdbpy_cache {
 
@@ -22,12 +22,12 @@ struct Draft {
     std::optional<Key> key;  // none after its name was removed; guarded by the backlog's lock
 };
 
-class Backlog {
+class WritebackQueue {
   public:
-    Backlog(Core &core, Journal &journal, Listings &listings, Names &names, Chunks &chunks)
+    WritebackQueue(Core &core, Journal &journal, Listings &listings, NamespaceOps &names, Chunks &chunks)
         : core_(core), journal_(journal), listings_(listings), names_(names), chunks_(chunks) {}
 
-    // Takes up what an earlier mount has left. Throws runtime_error.
+    // Resumes what an earlier mount has left. Throws runtime_error.
     void open() {
         for (const Row &row : journal_.open()) {
             Pending &pending = pending_[row.key];
@@ -59,7 +59,7 @@ class Backlog {
     struct Name {
         NodePtr parent;
         std::string name;
-        Original base;
+        RemoteVersion base;
     };
 
     bool is_full() {
@@ -73,7 +73,7 @@ class Backlog {
         std::lock_guard lock(mutex_);
         std::lock_guard core_lock(core_.mutex);
         if (replaced) {
-            Found found;
+            LookupResult found;
             bool is_there = names_.find(name.parent, name.name, found) && found.node == replaced;
             if (!is_there || !name.base.is({replaced->handle, replaced->attr})) return MOVED;
             core_.hand_over(*replaced, node);
@@ -128,8 +128,8 @@ class Backlog {
         std::unique_lock core_lock(core_.mutex);
         while (name.empty() ? !parent->pending.empty() : parent->pending.count(name)) {
             core_lock.unlock();
-            if (int error = urge(parent->handle, name)) return error;
-            tend();
+            if (int error = expedite(parent->handle, name)) return error;
+            tick();
             core_lock.lock();
             if (name.empty() ? parent->pending.empty() : !parent->pending.count(name)) break;
             if (core_.settings.fails_when_cut && core_.source->is_cut()) return EHOSTDOWN;
@@ -138,7 +138,7 @@ class Backlog {
         return 0;
     }
 
-    // Drafts that programs have left unsaved for so long, or that a caller of `drain` waits for.
+    // Drafts that programs have left unsaved for this long, or that a caller of `drain` waits for.
     std::vector<NodePtr> unsaved(double age_s) {
         std::lock_guard lock(mutex_);
         std::vector<NodePtr> found;
@@ -150,7 +150,7 @@ class Backlog {
     }
 
     // Starts the deliveries that are due, oldest first, and gives delivered names back.
-    void tend() {
+    void tick() {
         std::lock_guard lock(mutex_);
         for (auto at = pending_.begin(); at != pending_.end();)
             at = give_back(at->second) ? pending_.erase(at) : std::next(at);
@@ -162,27 +162,27 @@ class Backlog {
         for (auto [serial, pending] : waiting) {
             bool must_wait = !pending->row.content && is_behind_content;
             is_behind_content |= pending->row.content && !pending->error;
-            if (pending->is_flying) expect_echo(*pending);
-            if (must_wait || pending->is_flying || pending->due_s > now_s() || couriers_.waiting() > 64) continue;
-            pending->is_flying = true;
-            couriers_.add([this, pending = pending] { deliver(*pending); });
+            if (pending->is_in_flight) expect_echo(*pending);
+            if (must_wait || pending->is_in_flight || pending->due_s > now_s() || uploaders_.waiting() > 64) continue;
+            pending->is_in_flight = true;
+            uploaders_.add([this, pending = pending] { deliver(*pending); });
         }
     }
 
-    // Delivers for at most so long, and only as long as the main site takes something.
+    // Delivers for at most this long, and only as long as the main site takes something.
     void finish(double limit_s) {
         for (double end_s = now_s() + limit_s; now_s() < end_s && !core_.source->is_cut();) {
-            tend();
-            Figures now = figures();
+            tick();
+            Statistics now = statistics();
             if (now["journal_names"] == now["journal_failing"]) return;
             std::unique_lock core_lock(core_.mutex);
             core_.wait(core_lock);
         }
     }
 
-    void stop() { couriers_.stop(); }
+    void stop() { uploaders_.stop(); }
 
-    Figures figures() {
+    Statistics statistics() {
         std::lock_guard lock(mutex_);
         double names = 0, failing = 0, error = 0, age_s = 0;
         for (const auto &[key, pending] : pending_) {
@@ -210,8 +210,8 @@ class Backlog {
     struct Pending {
         Row row;  // without a serial: nothing to deliver
         NodePtr parent, node;
-        Original delivered;
-        bool was_tried = false, is_flying = false, is_urgent = false, is_conflict = false;
+        RemoteVersion delivered;
+        bool was_tried = false, is_in_flight = false, is_urgent = false, is_conflict = false;
         double since_s = 0, due_s = 0;
         int error = 0;
     };
@@ -228,7 +228,7 @@ class Backlog {
         pending.row.token = Journal::new_token();
         pending.row.base = name.base;
         // The name may have been given back since the caller looked.
-        if (Found found; name.base.handle.empty() && names_.find(name.parent, name.name, found) && found.node)
+        if (LookupResult found; name.base.handle.empty() && names_.find(name.parent, name.name, found) && found.node)
             if (found.node->changed_here_s) pending.row.base = {found.node->handle, found.node->attr};
         return pending;
     }
@@ -269,7 +269,7 @@ class Backlog {
     }
 
     // Returns the error of a delivery that has failed.
-    int urge(const Handle &directory, const std::string &name) {
+    int expedite(const Handle &directory, const std::string &name) {
         std::lock_guard lock(mutex_);
         for (auto at = pending_.lower_bound({directory, name}); at != pending_.end(); ++at) {
             if (at->first.first != directory || (!name.empty() && at->first.second != name)) break;
@@ -284,7 +284,7 @@ class Backlog {
         sends_once = true;
         std::unique_lock lock(mutex_);
         int error = pending.row.serial ? try_delivery(lock, pending) : 0;
-        pending.is_flying = false;
+        pending.is_in_flight = false;
         pending.error = error == EHOSTDOWN ? 0 : error;
         pending.due_s = now_s() + (pending.error ? RETRY_S : 0);
         if (give_back(pending)) pending_.erase(Key(pending.row.key));
@@ -312,7 +312,7 @@ class Backlog {
         if (error == ENODATA) error = note_sent(pending, {}, 0) ? EIO : EHOSTDOWN;
         if (!error && row.sent_serial == row.serial) cache(row);
         bool is_refused = is_final(error);
-        if (is_refused) delivery.give_up();
+        if (is_refused) delivery.abort_delivery();
         lock.lock();
         if (is_refused) {
             std::string copy, reason = error == ESTALE || error == ENOENT ? "its directory is gone" : strerror(error);
@@ -335,7 +335,7 @@ class Backlog {
         return core_.source->getattr(User{}, root->handle, attr) == 0;
     }
 
-    int note_sent(Pending &pending, const Original &sent, uint64_t serial) {
+    int note_sent(Pending &pending, const RemoteVersion &sent, uint64_t serial) {
         std::lock_guard lock(mutex_);
         Row row = pending.row;
         row.sent = sent;
@@ -366,7 +366,7 @@ class Backlog {
         return 0;
     }
 
-    // What was written here stays readable during a cut. Naming the file has changed its `ctime`.
+    // What was written here stays readable during a WAN outage. Naming the file has changed its `ctime`.
     void cache(Row &row) {
         Attr now;
         if (!core_.source->getattr(row.who, row.sent.handle, now) && row.sent.is({row.sent.handle, now}))
@@ -376,7 +376,7 @@ class Backlog {
 
     // Lets the cache answer for a delivered name again. Returns false if the journal still needs it.
     bool give_back(Pending &pending) {
-        if (pending.row.serial || pending.is_flying) return false;
+        if (pending.row.serial || pending.is_in_flight) return false;
         NodePtr node = pending.node, real;
         std::unique_lock<std::mutex> draft_lock;
         if (node) draft_lock = std::unique_lock(node->draft->mutex, std::try_to_lock);
@@ -406,8 +406,8 @@ class Backlog {
         }
         if (!pending.parent->pending.erase(pending.row.key.second)) return true;
         names_.learn(pending.parent, pending.row.key.second, real, now_s());
-        if (pending.is_conflict) core_.doubt(*pending.parent);
-        core_.recheck(*pending.parent);  // news about the name were of no use while the journal had it
+        if (pending.is_conflict) core_.invalidate(*pending.parent);
+        core_.recheck(*pending.parent);  // notifications about the name were of no use while the journal had it
         core_.changed.notify_all();
         return true;
     }
@@ -415,12 +415,12 @@ class Backlog {
     Core &core_;
     Journal &journal_;
     Listings &listings_;
-    Names &names_;
+    NamespaceOps &names_;
     Chunks &chunks_;
     std::mutex mutex_;
     std::map<Key, Pending> pending_;
     uint64_t serial_ = 0;
-    Pool couriers_{16};
+    ThreadPool uploaders_{16};
 };
 
 }  // namespace ctdbpy_cache

@@ -1,29 +1,29 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// The kernel's requests, each passed to the part that can answer it.
+// The FUSE low-level operations. Each dispatches a kernel request to the component that handles it.
 #pragma once
 
-#include "drafts.hpp"
-#include "kernel.hpp"
+#include "writeback_ops.hpp"
+#include "fuse_kernel.hpp"
 #include "locks.hpp"
-#include "news.hpp"
+#include "invalidation.hpp"
 #include "snapshots.hpp"
 
 namespace ctdbpy_cache {
 
-class Answers {
+class FuseOps {
   public:
-    explicit Answers(const Settings &settings) : core(settings) {}
+    explicit FuseOps(const Settings &settings) : core(settings) {}
 
     Core core;
     Listings listings{core};
-    Names names{core, listings};
-    News news{core, listings};
+    NamespaceOps names{core, listings};
+    Invalidator invalidator{core, listings};
     Chunks chunks{core};
-    Files files{core, names, chunks};
+    FileOps files{core, names, chunks};
     Snapshots snapshots{core, names, files};
     Journal journal{core};
-    Backlog backlog{core, journal, listings, names, chunks};
-    Drafts drafts{core, journal, backlog, names, files};
+    WritebackQueue backlog{core, journal, listings, names, chunks};
+    WritebackOps drafts{core, journal, backlog, names, files};
     Locks locks{core, files};
     fuse_session *session = nullptr;
 
@@ -62,20 +62,21 @@ class Answers {
     }
 
   private:
-    // With news, a name can become wrong at any moment, and the kernel cannot be told: see `drop_attributes`.
-    static constexpr double TOLD_NAME_S = 0.025;
+    // With the change stream, a name can become wrong at any moment, and the kernel cannot be told: see
+    // `drop_attributes`.
+    static constexpr double STREAM_ENTRY_TTL_S = 0.025;
 
     // The user behind an open file. Its address is the file's `fh`.
-    struct Opener : User {
+    struct OpenFile : User {
         bool may_change;
         uint64_t reported_failures;
     };
 
-    using Action = std::function<int(Answers &, const NodePtr &)>;
-    using EntryAction = std::function<int(Answers &, const NodePtr &, Found &)>;
+    using Action = std::function<int(FuseOps &, const NodePtr &)>;
+    using EntryAction = std::function<int(FuseOps &, const NodePtr &, LookupResult &)>;
 
-    static Answers &self(fuse_req_t request) { return *static_cast<Answers *>(fuse_req_userdata(request)); }
-    static Opener &opener(const fuse_file_info *info) { return *reinterpret_cast<Opener *>(info->fh); }
+    static FuseOps &self(fuse_req_t request) { return *static_cast<FuseOps *>(fuse_req_userdata(request)); }
+    static OpenFile &opener(const fuse_file_info *info) { return *reinterpret_cast<OpenFile *>(info->fh); }
     static bool is_writer(const fuse_file_info *info) { return (info->flags & O_ACCMODE) != O_RDONLY; }
     static const NodePtr &current(const NodePtr &node) { return node->successor ? node->successor : node; }
 
@@ -88,7 +89,7 @@ class Answers {
     static bool attempt(fuse_req_t request, fuse_ino_t id, const Action &action) {
         int error = MOVED;
         for (int tries = 0; error == MOVED; tries++) {
-            Serving serving(request);
+            RequestScope serving(request);
             NodePtr node = self(request).find(id);
             error = node && tries < 20 ? action(self(request), node) : ESTALE;
         }
@@ -104,21 +105,21 @@ class Answers {
     // -- names and attributes --------------------------------------------------------------------
 
     // This, `entry_of` and `introduce` are called with the lock held.
-    double attr_life_s(const Node &node) {
+    double attr_timeout_s(const Node &node) {
         return node.is_busy() ? 0 : std::max(0.0, core.until_s(node.check) - now_s());
     }
 
-    fuse_entry_param entry_of(const Found &found) {
+    fuse_entry_param entry_of(const LookupResult &found) {
         fuse_entry_param entry{};
         entry.entry_timeout = std::max(0.0, found.name_until_s - now_s());
-        if (core.settings.has_news) entry.entry_timeout = std::min(entry.entry_timeout, TOLD_NAME_S);
+        if (core.settings.has_change_stream) entry.entry_timeout = std::min(entry.entry_timeout, STREAM_ENTRY_TTL_S);
         if (!found.node) return entry;
         entry.ino = found.node->id;
         Attr attr = found.node->attr;
         if (!found.node->pending.empty()) attr.mtime = std::max(attr.mtime, found.node->pending_time);
         entry.attr = stat_of(attr);
         found.node->is_attr_shown = true;
-        entry.attr_timeout = attr_life_s(*found.node);
+        entry.attr_timeout = attr_timeout_s(*found.node);
         // The next version of a file may be another inode.
         if (found.node->attr.is_file()) entry.entry_timeout = std::min(entry.entry_timeout, entry.attr_timeout);
         return entry;
@@ -151,8 +152,8 @@ class Answers {
     static void answer_entry(fuse_req_t request, fuse_ino_t parent, const EntryAction &action,
                              fuse_file_info *info = nullptr) {
         fuse_entry_param entry;
-        bool is_done = attempt(request, parent, [&](Answers &all, const NodePtr &directory) {
-            Found found;
+        bool is_done = attempt(request, parent, [&](FuseOps &all, const NodePtr &directory) {
+            LookupResult found;
             if (int error = action(all, directory, found)) return error;
             std::lock_guard lock(all.core.mutex);
             if (found.node && found.node->is_given_back) return MOVED;
@@ -162,7 +163,7 @@ class Answers {
             return 0;
         });
         if (!is_done) return;
-        Answers &all = self(request);
+        FuseOps &all = self(request);
         if (info) info->fh = all.new_opener(entry.ino, who(request), true);
         if ((info ? fuse_reply_create(request, &entry, info) : fuse_reply_entry(request, &entry)) != -ENOENT) return;
         if (info) all.end(entry.ino, info);
@@ -171,7 +172,7 @@ class Answers {
 
     // The same for a name that is always made at the main site.
     static void answer_made(fuse_req_t request, fuse_ino_t parent, const char *name, const EntryAction &action) {
-        answer_entry(request, parent, [&](Answers &all, const NodePtr &directory, Found &found) {
+        answer_entry(request, parent, [&](FuseOps &all, const NodePtr &directory, LookupResult &found) {
             int error = all.backlog.drain(directory, name);
             return error ? error : action(all, directory, found);
         });
@@ -188,7 +189,7 @@ class Answers {
 
     static void lookup(fuse_req_t request, fuse_ino_t parent, const char *name) {
         if (strlen(name) > Source::NAME_MAX_BYTES) return void(fuse_reply_err(request, ENAMETOOLONG));
-        answer_entry(request, parent, [&](Answers &all, const NodePtr &directory, Found &found) {
+        answer_entry(request, parent, [&](FuseOps &all, const NodePtr &directory, LookupResult &found) {
             // Finding a user's groups takes longer than the answer.
             return all.names.recall(directory, name, found) ? 0
                                                             : all.names.lookup(directory, name, who(request), found);
@@ -196,7 +197,7 @@ class Answers {
     }
 
     static void getattr(fuse_req_t request, fuse_ino_t id, fuse_file_info *) {
-        answer_attr(request, id, [&](Answers &all, const NodePtr &node) {
+        answer_attr(request, id, [&](FuseOps &all, const NodePtr &node) {
             if (node->successor) {
                 all.snapshots.follow(node, who(request));
                 return 0;
@@ -222,7 +223,7 @@ class Answers {
         if (set & FUSE_SET_ATTR_MTIME) wanted.set_mtime = set & FUSE_SET_ATTR_MTIME_NOW ? NewAttr::NOW : NewAttr::GIVEN;
         wanted.atime = {uint32_t(attr->st_atim.tv_sec), uint32_t(attr->st_atim.tv_nsec)};
         wanted.mtime = {uint32_t(attr->st_mtim.tv_sec), uint32_t(attr->st_mtim.tv_nsec)};
-        answer_attr(request, id, [&](Answers &all, const NodePtr &node) {
+        answer_attr(request, id, [&](FuseOps &all, const NodePtr &node) {
             int error = node->successor ? THROUGH : all.drafts.setattr(node, who(request), wanted);
             return error == THROUGH ? all.files.setattr(current(node), who(request), wanted) : error;
         });
@@ -230,30 +231,30 @@ class Answers {
 
     static void readlink(fuse_req_t request, fuse_ino_t id) {
         std::string target;
-        auto action = [&](Answers &all, const NodePtr &node) { return all.names.readlink(node, who(request), target); };
+        auto action = [&](FuseOps &all, const NodePtr &node) { return all.names.readlink(node, who(request), target); };
         if (attempt(request, id, action)) fuse_reply_readlink(request, target.c_str());
     }
 
     static void mknod(fuse_req_t request, fuse_ino_t parent, const char *name, mode_t mode, dev_t device) {
-        answer_made(request, parent, name, [&](Answers &all, const NodePtr &directory, Found &found) {
+        answer_made(request, parent, name, [&](FuseOps &all, const NodePtr &directory, LookupResult &found) {
             return all.names.mknod(directory, name, who(request), mode, device, found);
         });
     }
 
     static void mkdir(fuse_req_t request, fuse_ino_t parent, const char *name, mode_t mode) {
-        answer_made(request, parent, name, [&](Answers &all, const NodePtr &directory, Found &found) {
+        answer_made(request, parent, name, [&](FuseOps &all, const NodePtr &directory, LookupResult &found) {
             return all.names.mkdir(directory, name, who(request), mode, found);
         });
     }
 
     static void symlink(fuse_req_t request, const char *target, fuse_ino_t parent, const char *name) {
-        answer_made(request, parent, name, [&](Answers &all, const NodePtr &directory, Found &found) {
+        answer_made(request, parent, name, [&](FuseOps &all, const NodePtr &directory, LookupResult &found) {
             return all.names.symlink(directory, name, who(request), target, found);
         });
     }
 
     static void link(fuse_req_t request, fuse_ino_t id, fuse_ino_t parent, const char *name) {
-        answer_made(request, parent, name, [&](Answers &all, const NodePtr &directory, Found &found) {
+        answer_made(request, parent, name, [&](FuseOps &all, const NodePtr &directory, LookupResult &found) {
             NodePtr node = all.find(id);
             if (!node) return ESTALE;
             if (node->draft) return all.drafts.deliver(node);
@@ -262,14 +263,14 @@ class Answers {
     }
 
     static void unlink(fuse_req_t request, fuse_ino_t parent, const char *name) {
-        answer(request, parent, [&](Answers &all, const NodePtr &directory) {
+        answer(request, parent, [&](FuseOps &all, const NodePtr &directory) {
             int error = all.drafts.remove(directory, name, who(request));
             return error == THROUGH ? all.names.remove(directory, name, who(request), false) : error;
         });
     }
 
     static void rmdir(fuse_req_t request, fuse_ino_t parent, const char *name) {
-        answer(request, parent, [&](Answers &all, const NodePtr &directory) {
+        answer(request, parent, [&](FuseOps &all, const NodePtr &directory) {
             int error = all.drafts.rmdir(directory, name);
             return error == THROUGH ? all.names.remove(directory, name, who(request), true) : error;
         });
@@ -277,7 +278,7 @@ class Answers {
 
     static void rename(fuse_req_t request, fuse_ino_t parent, const char *name, fuse_ino_t new_parent,
                        const char *new_name, unsigned flags) {
-        answer(request, parent, [&](Answers &all, const NodePtr &from) {
+        answer(request, parent, [&](FuseOps &all, const NodePtr &from) {
             if (flags) return EINVAL;  // NFSv3 has no exchange, and no renaming that leaves the target alone
             NodePtr to = all.find(new_parent);
             int error = to ? all.drafts.rename(from, name, to, new_name, who(request)) : ESTALE;
@@ -299,11 +300,11 @@ class Answers {
     uint64_t new_opener(fuse_ino_t id, const User &user, bool may_change) {
         std::lock_guard lock(core.mutex);
         NodePtr node = core.find(id);
-        return reinterpret_cast<uint64_t>(new Opener{user, may_change, node ? node->failed_writes : 0});
+        return reinterpret_cast<uint64_t>(new OpenFile{user, may_change, node ? node->failed_writes : 0});
     }
 
     void end(fuse_ino_t id, fuse_file_info *info) {
-        std::unique_ptr<Opener> who(&opener(info));
+        std::unique_ptr<OpenFile> who(&opener(info));
         // Mapped pages may have been written since the close.
         if (NodePtr node = find(id); node && node->draft && is_writer(info)) drafts.flush(node);
         std::lock_guard lock(core.mutex);
@@ -317,7 +318,7 @@ class Answers {
     }
 
     static void create(fuse_req_t request, fuse_ino_t parent, const char *name, mode_t mode, fuse_file_info *info) {
-        auto action = [&](Answers &all, const NodePtr &directory, Found &found) {
+        auto action = [&](FuseOps &all, const NodePtr &directory, LookupResult &found) {
             int error = all.drafts.create(directory, name, who(request), mode, found);
             return error == THROUGH ? all.names.create(directory, name, who(request), mode, info->flags, found) : error;
         };
@@ -325,7 +326,7 @@ class Answers {
     }
 
     static void answer_open(fuse_req_t request, fuse_ino_t id, fuse_file_info *info, const User &user) {
-        Answers &all = self(request);
+        FuseOps &all = self(request);
         info->fh = all.new_opener(id, user, is_writer(info));
         if (fuse_reply_open(request, info) == -ENOENT) all.end(id, info);
     }
@@ -333,7 +334,7 @@ class Answers {
     // After ESTALE the kernel looks the name up again, and opens what it finds.
     static void open(fuse_req_t request, fuse_ino_t id, fuse_file_info *info) {
         User user = who(request);
-        bool is_open = attempt(request, id, [&](Answers &all, const NodePtr &node) {
+        bool is_open = attempt(request, id, [&](FuseOps &all, const NodePtr &node) {
             int error = node->successor ? ESTALE : all.names.getattr(node, user);
             std::unique_lock lock(all.core.mutex);
             if (!error && !node->draft && !is_writer(info)) error = all.files.prepare_reading(lock, node, user);
@@ -349,7 +350,7 @@ class Answers {
     }
 
     static void release(fuse_req_t request, fuse_ino_t id, fuse_file_info *info) {
-        Answers &all = self(request);
+        FuseOps &all = self(request);
         if (NodePtr node = all.find(id)) all.locks.release(current(node), std::nullopt, info->fh);
         all.end(id, info);
         fuse_reply_err(request, 0);
@@ -357,7 +358,7 @@ class Answers {
 
     static void read(fuse_req_t request, fuse_ino_t id, size_t size, off_t offset, fuse_file_info *info) {
         thread_local std::string bytes;
-        bool is_read = attempt(request, id, [&](Answers &all, const NodePtr &node) {
+        bool is_read = attempt(request, id, [&](FuseOps &all, const NodePtr &node) {
             if (node->draft) return all.drafts.read(node, uint64_t(offset), size, bytes);
             if (node->successor) return all.snapshots.read(node, opener(info), uint64_t(offset), size, bytes);
             return all.files.read(node, id, opener(info), uint64_t(offset), size, bytes);
@@ -369,10 +370,10 @@ class Answers {
 
     static void write(fuse_req_t request, fuse_ino_t id, const char *bytes, size_t size, off_t offset,
                       fuse_file_info *info) {
-        // The kernel appends at the length that it knows, which another computer may have changed.
+        // The kernel appends at the length that it knows, which another host may have changed.
         std::optional<uint64_t> place;
         if (info->writepage || !(info->flags & O_APPEND)) place = uint64_t(offset);
-        bool is_written = attempt(request, id, [&](Answers &all, const NodePtr &node) {
+        bool is_written = attempt(request, id, [&](FuseOps &all, const NodePtr &node) {
             if (node->draft) return all.drafts.write(node, place, {bytes, size});
             if (all.locks.is_lost(node)) return EIO;
             int error = place ? 0 : all.names.getattr(node, opener(info));
@@ -384,7 +385,7 @@ class Answers {
 
     // Every open file reports a failed write, until its fsync has done so. A close does not count, because a child
     // process closes its inherited descriptors without looking at the result.
-    int save(const NodePtr &node, Opener &file, bool is_fsync) {
+    int save(const NodePtr &node, OpenFile &file, bool is_fsync) {
         int error = node->draft ? drafts.flush(node) : files.flush(node);
         std::lock_guard lock(core.mutex);
         if (error == MOVED || error == EINTR || file.reported_failures == node->failed_writes) return error;
@@ -394,7 +395,7 @@ class Answers {
 
     // Each close of a descriptor. It also ends the locks that the process has on the file.
     static void flush(fuse_req_t request, fuse_ino_t id, fuse_file_info *info) {
-        answer(request, id, [&](Answers &all, const NodePtr &node) {
+        answer(request, id, [&](FuseOps &all, const NodePtr &node) {
             int error = opener(info).may_change ? all.save(node, opener(info), false) : 0;
             all.locks.release(current(node), info->lock_owner, 0);
             return error;
@@ -402,21 +403,21 @@ class Answers {
     }
 
     static void fsync(fuse_req_t request, fuse_ino_t id, int, fuse_file_info *info) {
-        answer(request, id, [&](Answers &all, const NodePtr &node) { return all.save(node, opener(info), true); });
+        answer(request, id, [&](FuseOps &all, const NodePtr &node) { return all.save(node, opener(info), true); });
     }
 
     // -- directories -----------------------------------------------------------------------------
 
     static void opendir(fuse_req_t request, fuse_ino_t id, fuse_file_info *info) {
         User user = who(request);
-        bool is_open = attempt(request, id, [&](Answers &all, const NodePtr &node) {
+        bool is_open = attempt(request, id, [&](FuseOps &all, const NodePtr &node) {
             if (int error = all.listings.list(node, user)) return error;
-            all.listings.look_ahead(node, user);
+            all.listings.prefetch(node, user);
             std::lock_guard lock(all.core.mutex);
             if (!node->directory) return MOVED;  // `sweep` has just dropped it
             begin(*node, info);
             // Names with a short life are renewed faster by one listing than one by one.
-            info->cache_readdir = !all.core.settings.has_news;
+            info->cache_readdir = !all.core.settings.has_change_stream;
             return 0;
         });
         if (is_open) answer_open(request, id, info, user);
@@ -435,7 +436,7 @@ class Answers {
         if (!node) return void(fuse_reply_err(request, ESTALE));
         std::string bytes(size, '\0');
         size_t used = 0;
-        std::vector<uint64_t> told;
+        std::vector<uint64_t> reported;
         auto add = [&](const char *name, const fuse_entry_param &entry, uint64_t next) {
             char *at = bytes.data() + used;
             size_t needed = with_attributes
@@ -461,18 +462,18 @@ class Answers {
                 if (!add(found.name.c_str(), entry, at->first)) break;
                 if (!with_attributes || !entry.ino) continue;
                 introduce(found.node);
-                told.push_back(entry.ino);
+                reported.push_back(entry.ino);
             }
         }
         lock.unlock();
         if (fuse_reply_buf(request, bytes.data(), used) == -ENOENT)
-            for (uint64_t each : told) forget(each, 1);
+            for (uint64_t each : reported) forget(each, 1);
     }
 
     // -- locks -----------------------------------------------------------------------------------
 
     static void getlk(fuse_req_t request, fuse_ino_t id, fuse_file_info *info, struct flock *range) {
-        bool is_known = attempt(request, id, [&](Answers &all, const NodePtr &node) {
+        bool is_known = attempt(request, id, [&](FuseOps &all, const NodePtr &node) {
             if (node->draft) return all.drafts.deliver(node) == MOVED ? MOVED : ENOLCK;
             return all.locks.test(current(node), {opener(info), info->lock_owner, info->fh}, *range);
         });
@@ -480,13 +481,13 @@ class Answers {
     }
 
     static void setlk(fuse_req_t request, fuse_ino_t id, fuse_file_info *info, struct flock *range, int waits) {
-        answer(request, id, [&](Answers &all, const NodePtr &node) {
+        answer(request, id, [&](FuseOps &all, const NodePtr &node) {
             bool is_unlock = range->l_type == F_UNLCK;
             if (node->draft) return is_unlock ? 0 : all.drafts.deliver(node) == MOVED ? MOVED : ENOLCK;
             if (int error = is_unlock ? 0 : all.make_live(node, id)) return error;
-            auto goes_on = [&] { return !fuse_req_interrupted(request); };
+            auto keep_waiting = [&] { return !fuse_req_interrupted(request); };
             int error = all.locks.set(current(node), {opener(info), info->lock_owner, info->fh}, *range,
-                                      waits ? std::function<bool()>(goes_on) : nullptr);
+                                      waits ? std::function<bool()>(keep_waiting) : nullptr);
             if (!error && !is_unlock) fuse_lowlevel_notify_inval_inode(all.session, id, 0, 0);  // pages, too
             return error;
         });
@@ -499,7 +500,7 @@ class Answers {
         setlk(request, id, info, &range, !(action & LOCK_NB));
     }
 
-    // A program that locks expects the present content, and other computers expect its writes in the same file.
+    // A program that locks expects the present content, and other hosts expect its writes in the same file.
     int make_live(const NodePtr &node, fuse_ino_t id) {
         std::lock_guard lock(core.mutex);
         if (node->id != id) return MOVED;
@@ -511,12 +512,12 @@ class Answers {
 
     static void statfs(fuse_req_t request, fuse_ino_t) {
         struct statvfs found{};
-        bool is_known = attempt(request, Core::ROOT, [&](Answers &all, const NodePtr &root) {
-            int error = all.core.source->statfs(who(request), root->handle, found, Patience::UNLESS_CUT);
+        bool is_known = attempt(request, Core::ROOT, [&](FuseOps &all, const NodePtr &root) {
+            int error = all.core.source->statfs(who(request), root->handle, found, WaitPolicy::UNLESS_CUT);
             std::lock_guard lock(all.core.mutex);
             if (!error) all.space_ = found;
             found = all.space_;
-            return error == EHOSTDOWN ? 0 : error;  // `df` must not hang during a cut
+            return error == EHOSTDOWN ? 0 : error;  // `df` must not hang during a WAN outage
         });
         if (is_known) fuse_reply_statfs(request, &found);
     }

@@ -25,7 +25,7 @@ inline void set_tcp_options(int fd, bool is_quick) {
     // A lost packet shows after a round trip and this time, not after 200 ms more. Older kernels refuse.
     static constexpr int RTO_MIN_US = 45;
     set(IPPROTO_TCP, RTO_MIN_US, 60'000);
-    // BBR does not take each lost packet for a full line, but it spreads even a few packets over a third of a round
+    // BBR does not take each lost packet for a full WAN link, but it spreads even a few packets over a third of a round
     // trip. Kernels without the one or the other keep their default.
     setsockopt(fd, IPPROTO_TCP, TCP_CONGESTION, is_quick ? "cubic" : "bbr", is_quick ? 5 : 3);
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Brings the content of files to the local disk: in chunks of one version, and ahead of the programs that read them.
+// Fetches file content to the local disk: in chunks of one version, and ahead of the programs that read them.
 #pragma once
 
 #include "core.hpp"
@@ -12,14 +12,14 @@ class Chunks {
 
     static bool has(const DataFile &data, size_t first, size_t last) {
         for (size_t i = first; i <= last; i++)
-            if (data.states[i] != DataFile::HERE) return false;
+            if (data.states[i] != DataFile::PRESENT) return false;
         return true;
     }
 
     // Whether some of these chunks are not on the disk yet.
     static bool lacks(const DataFile &data, size_t first, size_t last) {
         for (size_t i = first; i <= last; i++)
-            if (data.states[i] == DataFile::ABSENT || data.states[i] == DataFile::COMING) return true;
+            if (data.states[i] == DataFile::ABSENT || data.states[i] == DataFile::FETCHING) return true;
         return false;
     }
 
@@ -33,13 +33,13 @@ class Chunks {
         for (size_t i = first; i <= last;) {
             if (i >= data->states.size() || node->data != data) return EAGAIN;
             switch (data->states[i]) {
-                case DataFile::HERE: i++; break;
-                case DataFile::COMING:
+                case DataFile::PRESENT: i++; break;
+                case DataFile::FETCHING:
                     if (core_.wait(lock)) return EINTR;
                     break;
                 default: {
                     bool is_there = data->states[i] == DataFile::UNCHECKED;
-                    data->states[i] = DataFile::COMING;
+                    data->states[i] = DataFile::FETCHING;
                     lock.unlock();
                     int error = is_there && check(data, i) ? 0 : fetch(node, data, who, i, is_stream);
                     lock.lock();
@@ -110,14 +110,14 @@ class Chunks {
         std::string bytes;
         for (size_t i = 0; i < data->sums.size(); i++) {
             if (file.read(i * DataFile::CHUNK, data->length(i), bytes)) break;
-            if (!core_.store.take_room(data->id, bytes.size()) || !keep(*data, i, bytes)) break;
+            if (!core_.store.reserve_space(data->id, bytes.size()) || !keep(*data, i, bytes)) break;
             data->sums[i] = checksum(bytes);
         }
         core_.store.save(data->id, version, data->sums);
     }
 
     void save_and_close_later(const NodePtr &node) {
-        core_.housework.add([this, node] { save_and_close(node); });
+        core_.maintenance.add([this, node] { save_and_close(node); });
     }
 
     // Computes missing checksums, notes in the database what is here, and closes the file if no program uses it.
@@ -133,7 +133,7 @@ class Chunks {
             lock.unlock();
             std::string bytes;
             for (size_t i = 0; i < sums.size(); i++) {
-                bool is_here = states[i] == DataFile::HERE || states[i] == DataFile::UNCHECKED;
+                bool is_here = states[i] == DataFile::PRESENT || states[i] == DataFile::UNCHECKED;
                 if (!is_here)
                     sums[i] = 0;
                 else if (!sums[i])
@@ -150,7 +150,7 @@ class Chunks {
     static constexpr size_t WINDOW_MAX = 64, SIBLINGS = 16, WAITING_MAX = 2000;
 
     void fetch_later(const NodePtr &node, const DataPtr &data, const User &who, size_t chunk, bool is_urgent) {
-        data->states[chunk] = DataFile::COMING;
+        data->states[chunk] = DataFile::FETCHING;
         auto task = [this, node, data, who, chunk] {
             fetch(node, data, who, chunk, true);
             std::lock_guard lock(core_.mutex);
@@ -159,7 +159,7 @@ class Chunks {
         core_.readers.add(task, is_urgent);
     }
 
-    // Compares a chunk on the disk with its checksum, and marks it HERE if they match.
+    // Compares a chunk on the disk with its checksum, and marks it PRESENT if they match.
     bool check(const DataPtr &data, size_t chunk) {
         std::string bytes;
         uint32_t sum;
@@ -173,7 +173,7 @@ class Chunks {
         }
         ssize_t count = pread(data->fd, bytes.data(), bytes.size(), off_t(chunk * DataFile::CHUNK));
         if (count != ssize_t(bytes.size()) || checksum(bytes) != sum) return false;
-        finish_chunk(data, version, chunk, DataFile::HERE, sum);
+        finish_chunk(data, version, chunk, DataFile::PRESENT, sum);
         return true;
     }
 
@@ -197,22 +197,22 @@ class Chunks {
         double asked_s = node->fetched_s = now_s();
         lock.unlock();
         std::string bytes;
-        int error = !length ? EAGAIN : core_.store.take_room(data->id, length) ? 0 : ENOSPC;
+        int error = !length ? EAGAIN : core_.store.reserve_space(data->id, length) ? 0 : ENOSPC;
         if (!error) {
             Attr attr;
             error = core_.source->read(who, node->handle, chunk * DataFile::CHUNK, length, !is_stream, bytes, attr);
             core_.counters.fetched_bytes += bytes.size();
             if (!error && (attr.version() != version || bytes.size() != length)) error = EAGAIN;
             if (!error && !keep(*data, chunk, bytes)) error = ENOSPC;
-            if (error) core_.store.return_room(data->id, length);
+            if (error) core_.store.release_space(data->id, length);
             lock.lock();
             node->fetched_s = now_s();
             core_.count(*node, &Traffic::fetched, bytes.size());
             if (error == EAGAIN && attr.type) core_.note(*node, attr, asked_s);
-            if (error == ESTALE) core_.doubt_name(*node);
+            if (error == ESTALE) core_.invalidate_name(*node);
             lock.unlock();
         }
-        finish_chunk(data, version, chunk, error ? DataFile::ABSENT : DataFile::HERE, error ? 0 : checksum(bytes));
+        finish_chunk(data, version, chunk, error ? DataFile::ABSENT : DataFile::PRESENT, error ? 0 : checksum(bytes));
         return error;
     }
 

@@ -6,21 +6,21 @@
 
 namespace ctdbpy_cache {
 
-class Names {
+class NamespaceOps {
   public:
-    Names(Core &core, Listings &listings) : core_(core), listings_(listings) {}
+    NamespaceOps(Core &core, Listings &listings) : core_(core), listings_(listings) {}
 
     // Whether the answer is known and trusted. Then it is in `found`.
-    bool recall(const NodePtr &parent, const std::string &name, Found &found) {
+    bool recall(const NodePtr &parent, const std::string &name, LookupResult &found) {
         std::lock_guard lock(core_.mutex);
         return find(parent, name, found) && found.name_until_s > now_s() && (!found.node || is_fresh(*found.node));
     }
 
     // Returns 0 also if the name does not exist.
-    int lookup(const NodePtr &parent, const std::string &name, const User &who, Found &found) {
+    int lookup(const NodePtr &parent, const std::string &name, const User &who, LookupResult &found) {
         if (recall(parent, name, found)) return 0;
         std::unique_lock lock(core_.mutex);
-        // The whole directory is read as soon as single questions have cost as much.
+        // The whole directory is read as soon as single queries have cost as much.
         size_t names = parent->directory ? parent->directory->entries.size() : parent->attr.size / BYTES_A_NAME;
         bool is_outdated = parent->directory && !listings_.is_fresh(*parent);
         bool is_cheap = names <= Core::FEW_NAMES && (is_outdated || (!parent->directory && parent->is_listing));
@@ -28,22 +28,22 @@ class Names {
         if (!is_worthwhile) listings_.list_later(parent, who);
         lock.unlock();
         if (is_worthwhile) {
-            if (listings_.list(parent, who, Patience::UNLESS_CUT, !is_cheap) == EINTR) return EINTR;
+            if (listings_.list(parent, who, WaitPolicy::UNLESS_CUT, !is_cheap) == EINTR) return EINTR;
             if (recall(parent, name, found)) return 0;
         }
-        int error = ask(parent, name, who, found, Patience::UNLESS_CUT);
+        int error = ask(parent, name, who, found, WaitPolicy::UNLESS_CUT);
         if (error != EHOSTDOWN) return error;
-        listings_.list(parent, who, Patience::UNLESS_CUT);  // from the disk
+        listings_.list(parent, who, WaitPolicy::UNLESS_CUT);  // from the disk
         lock.lock();
         if (find(parent, name, found)) {
             core_.counters.stale_answers++;
             return 0;
         }
         lock.unlock();
-        return ask(parent, name, who, found, Patience::NEEDED);
+        return ask(parent, name, who, found, WaitPolicy::NEEDED);
     }
 
-    // Makes sure that the node's attributes can be trusted, unless the line is cut.
+    // Makes sure that the node's attributes can be trusted, unless the WAN link is down.
     int getattr(const NodePtr &node, const User &who) {
         std::unique_lock lock(core_.mutex);
         if (is_fresh(*node)) return 0;
@@ -51,17 +51,18 @@ class Names {
         lock.unlock();
         double asked_s = now_s();
         Attr attr;
-        int error = core_.source->getattr(who, node->handle, attr, is_known ? Patience::UNLESS_CUT : Patience::NEEDED);
+        int error =
+            core_.source->getattr(who, node->handle, attr, is_known ? WaitPolicy::UNLESS_CUT : WaitPolicy::NEEDED);
         lock.lock();
         if (!error) core_.note(*node, attr, asked_s);
-        if (error == ESTALE) core_.doubt_name(*node);
+        if (error == ESTALE) core_.invalidate_name(*node);
         if (error != EHOSTDOWN || !is_known) return error;
         core_.counters.stale_answers++;
         return 0;
     }
 
     // Whether anything is known of the name, however old. Called with the lock held.
-    bool find(const NodePtr &parent, const std::string &name, Found &found) {
+    bool find(const NodePtr &parent, const std::string &name, LookupResult &found) {
         if (auto pending = parent->pending.find(name); pending != parent->pending.end()) {
             found = {pending->second, now_s() + 0.1};
         } else if (auto asked = parent->asked.find(name); asked != parent->asked.end()) {
@@ -75,27 +76,28 @@ class Names {
         return true;
     }
 
-    // Notes what a name stands for, by a question or a change begun at `asked_s`. Called with the lock held.
+    // Notes what a name stands for, by a query or a change begun at `asked_s`. Called with the lock held.
     void learn(const NodePtr &parent, const std::string &name, const NodePtr &node, double asked_s) {
         if (parent->pending.count(name)) return;
         if (parent->asked.size() >= ASKED_MAX && !parent->is_listing)
             std::erase_if(parent->asked,
                           [](const auto &each) { return !each.second.node || !each.second.node->opens; });
-        Check check = core_.check_of(*parent, asked_s);
+        Freshness check = core_.freshness_of(*parent, asked_s);
         if (!check.asked_s && parent->directory) parent->directory->check = {};
         parent->asked[name] = {node, check, now_s()};
         listings_.show(parent, name, node);
     }
 
     // `flags` as in open(2): O_EXCL and O_TRUNC count.
-    int create(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, int flags, Found &found) {
+    int create(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, int flags,
+               LookupResult &found) {
         bool is_exclusive = flags & O_EXCL;
         std::optional<uint64_t> verifier;
         if (is_exclusive) verifier = std::hash<double>()(now_s()) ^ uint64_t(getpid()) << 32 ^ core_.next_id;
         if (verifier) *verifier &= 0x7fffffff7fffffff;  // the server stores it as two times, which may be signed
         NewAttr wanted{.mode = mode & 07777};
         if (flags & O_TRUNC) wanted.size = 0;
-        int error = make(parent, name, who, found, wanted, [&](Made &made, Change &change) {
+        int error = make(parent, name, who, found, wanted, [&](NewEntry &made, Change &change) {
             return core_.source->create(who, parent->handle, name, wanted, verifier, made, change);
         });
         if (error || !is_exclusive) return error;
@@ -104,25 +106,25 @@ class Names {
         return setattr(found.node, who, wanted);
     }
 
-    int mkdir(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, Found &found) {
+    int mkdir(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, LookupResult &found) {
         NewAttr wanted{.mode = mode & 07777};
-        return make(parent, name, who, found, wanted, [&](Made &made, Change &change) {
+        return make(parent, name, who, found, wanted, [&](NewEntry &made, Change &change) {
             return core_.source->mkdir(who, parent->handle, name, wanted, made, change);
         });
     }
 
     int mknod(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, dev_t device,
-              Found &found) {
+              LookupResult &found) {
         if (S_ISREG(mode)) return create(parent, name, who, mode, O_EXCL, found);
         NewAttr wanted{.mode = mode & 07777};
-        return make(parent, name, who, found, wanted, [&](Made &made, Change &change) {
+        return make(parent, name, who, found, wanted, [&](NewEntry &made, Change &change) {
             return core_.source->mknod(who, parent->handle, name, mode, device, wanted, made, change);
         });
     }
 
     int symlink(const NodePtr &parent, const std::string &name, const User &who, const std::string &target,
-                Found &found) {
-        return make(parent, name, who, found, NewAttr{}, [&](Made &made, Change &change) {
+                LookupResult &found) {
+        return make(parent, name, who, found, NewAttr{}, [&](NewEntry &made, Change &change) {
             int error = core_.source->symlink(who, parent->handle, name, target, made, change);
             if (error != EALREADY) return error;
             std::string present;  // programs use links as locks, with the holder as the target
@@ -150,7 +152,8 @@ class Names {
         return error;
     }
 
-    int link(const NodePtr &node, const NodePtr &parent, const std::string &name, const User &who, Found &found) {
+    int link(const NodePtr &node, const NodePtr &parent, const std::string &name, const User &who,
+             LookupResult &found) {
         Change change;
         std::optional<Attr> attr;
         bool was_repeated = false;
@@ -205,7 +208,7 @@ class Names {
         learn(from, name, nullptr, asked_s);
         learn(to, new_name, node, asked_s);
         if (!node) {
-            core_.doubt(*to);
+            core_.invalidate(*to);
             return 0;
         }
         node->may_touch = true;
@@ -219,7 +222,7 @@ class Names {
         int error = core_.source->setattr(who, node->handle, wanted, change);
         std::lock_guard lock(core_.mutex);
         core_.note_own(*node, change, asked_s);
-        if (error == ESTALE) core_.doubt_name(*node);
+        if (error == ESTALE) core_.invalidate_name(*node);
         return error;
     }
 
@@ -240,12 +243,12 @@ class Names {
 
     NodePtr known(const NodePtr &parent, const std::string &name) {
         std::lock_guard lock(core_.mutex);
-        Found found;
+        LookupResult found;
         find(parent, name, found);
         return found.node;
     }
 
-    // News of a change may come before the server's answer does. Returns the time.
+    // Notifications of a change may come before the server's answer does. Returns the time.
     double begin_change(std::initializer_list<NodePtr> nodes) {
         std::lock_guard lock(core_.mutex);
         for (const NodePtr &node : nodes)
@@ -254,7 +257,7 @@ class Names {
     }
 
     void drop_name(const NodePtr &parent, const std::string &name, double asked_s) {
-        if (Found found; find(parent, name, found) && found.node) lose_link(found.node);
+        if (LookupResult found; find(parent, name, found) && found.node) lose_link(found.node);
         learn(parent, name, nullptr, asked_s);
     }
 
@@ -262,22 +265,22 @@ class Names {
         node->may_touch = true;
         node->check = {};
         if ((node->attr.is_directory() || node->attr.nlink <= 1) && !node->opens)
-            core_.housework.add([this, node] { core_.store.forget(node->handle); });
+            core_.maintenance.add([this, node] { core_.store.forget(node->handle); });
     }
 
     bool is_same(const NodePtr &parent, const std::string &name, const User &who, const Node &node) {
-        Made made;
+        NewEntry made;
         return core_.source->lookup(who, parent->handle, name, made) == 0 && made.handle == node.handle;
     }
 
     // Asks the server for one name.
-    int ask(const NodePtr &parent, const std::string &name, const User &who, Found &found, Patience patience) {
+    int ask(const NodePtr &parent, const std::string &name, const User &who, LookupResult &found, WaitPolicy policy) {
         double asked_s = now_s();
-        Made made;
-        int error = core_.source->lookup(who, parent->handle, name, made, patience);
-        if (!error && !made.attr) error = core_.source->getattr(who, made.handle, made.attr.emplace(), patience);
+        NewEntry made;
+        int error = core_.source->lookup(who, parent->handle, name, made, policy);
+        if (!error && !made.attr) error = core_.source->getattr(who, made.handle, made.attr.emplace(), policy);
         std::lock_guard lock(core_.mutex);
-        if (error == ESTALE) core_.doubt_name(*parent);
+        if (error == ESTALE) core_.invalidate_name(*parent);
         if (error && error != ENOENT) return error;
         NodePtr node = error ? nullptr : core_.node_of(made.handle);
         if (node) core_.note(*node, *made.attr, asked_s);
@@ -292,9 +295,10 @@ class Names {
     }
 
     template <class Action>
-    int make(const NodePtr &parent, const std::string &name, const User &who, Found &found, const NewAttr &wanted,
+    int make(const NodePtr &parent, const std::string &name, const User &who, LookupResult &found,
+             const NewAttr &wanted,
              const Action &action) {
-        Made made;
+        NewEntry made;
         Change change;
         double asked_s = begin_change({parent});
         int error = action(made, change);
@@ -311,8 +315,8 @@ class Names {
         if (!error && !made.attr) error = core_.source->getattr(who, made.handle, made.attr.emplace());
         std::lock_guard lock(core_.mutex);
         core_.note_names(*parent, change, asked_s);
-        if (error == EEXIST) core_.doubt(*parent);
-        if (error == ESTALE) core_.doubt_name(*parent);
+        if (error == EEXIST) core_.invalidate(*parent);
+        if (error == ESTALE) core_.invalidate_name(*parent);
         if (error) return error;
         NodePtr node = core_.node_of(made.handle);
         node->changed_here_s = now_s();
@@ -322,7 +326,7 @@ class Names {
         learn(parent, name, node, asked_s);
         if (is_empty) {
             node->directory->reader = who;
-            node->directory->check = core_.check_of(*node, asked_s);
+            node->directory->check = core_.freshness_of(*node, asked_s);
             core_.unsaved.insert(node);
         }
         found = {node, core_.until_s({asked_s})};
@@ -330,7 +334,7 @@ class Names {
     }
 
     // An open file keeps its content until it is closed: it gets another name now, and is removed later.
-    // `keeps_name`: for the target of a rename, which may still fail, and which other computers must find all the time.
+    // `keeps_name`: for the target of a rename, which may still fail, and which other hosts must find all the time.
     bool hide_if_open(const NodePtr &parent, const std::string &name, const User &who, bool keeps_name, int &error) {
         NodePtr node = known(parent, name);
         {
@@ -341,9 +345,9 @@ class Names {
         char hidden[40];
         snprintf(hidden, sizeof hidden, ".nfs%016llx%08llx", (unsigned long long)node->attr.fileid,
                  (unsigned long long)node->id);
-        Found found;
+        LookupResult found;
         error = keeps_name ? link(node, parent, hidden, who, found) : EOPNOTSUPP;
-        if (error == ESTALE || error == ENOENT) {  // another computer has removed it
+        if (error == ESTALE || error == ENOENT) {  // another host has removed it
             error = 0;
             return false;
         }

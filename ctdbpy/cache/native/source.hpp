@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// What the cache needs from the main site. `Nfs` and `Local` provide it.
+// What the cache needs from the main site. `Nfs` and `LocalSource` provide it.
 #pragma once
 
 #include <fcntl.h>
@@ -124,26 +124,27 @@ struct NewAttr {
     Time atime = {}, mtime = {};
 };
 
-struct Made {
+struct NewEntry {
     std::string handle;
     std::optional<Attr> attr;
 };
 
-struct Listed {
+struct ListedEntry {
     std::string name, handle;
     uint64_t fileid = 0;
     std::optional<Attr> attr;
 };
 
-enum class Patience {
-    UNLESS_CUT,  // there is an old answer: do not wait while the line is cut
+enum class WaitPolicy {
+    UNLESS_CUT,  // there is an old answer: do not wait while the WAN link is down
     NEEDED,    // the administrator has chosen whether to wait
 };
 
 using Handle = std::string;
-using Figures = std::map<std::string, double>;
+using Statistics = std::map<std::string, double>;
 
-// The calls have the meaning of NFSv3's procedures. Each returns 0 or an errno, and EHOSTDOWN for a cut line.
+// The calls have the meaning of NFSv3's procedures. Each returns 0 or an errno, and EHOSTDOWN for a WAN link that is
+// down.
 class Source {
   public:
     static constexpr size_t HANDLE_MAX = 64, NAME_MAX_BYTES = 255, PATH_MAX_BYTES = 4096;
@@ -152,21 +153,22 @@ class Source {
 
     // The handle of the exported directory. Throws runtime_error.
     virtual Handle root() = 0;
-    // When the server last answered, if the line is cut. Otherwise 0.
+    // When the server last answered, if the WAN link is down. Otherwise 0.
     virtual double cut_since_s() { return 0; }
     bool is_cut() { return cut_since_s() != 0; }
-    virtual Figures figures() = 0;
+    virtual Statistics statistics() = 0;
     // Ends all calls that wait.
     virtual void stop() {}
     // The cache no longer knows this handle.
     virtual void forget(const Handle &) {}
 
-    virtual int getattr(const User &, const Handle &, Attr &, Patience = Patience::NEEDED) = 0;
+    virtual int getattr(const User &, const Handle &, Attr &, WaitPolicy = WaitPolicy::NEEDED) = 0;
     virtual int setattr(const User &, const Handle &, const NewAttr &, Change &) = 0;
-    virtual int lookup(const User &, const Handle &, const std::string &name, Made &, Patience = Patience::NEEDED) = 0;
+    virtual int lookup(const User &, const Handle &, const std::string &name, NewEntry &,
+                       WaitPolicy = WaitPolicy::NEEDED) = 0;
     virtual int readlink(const User &, const Handle &, std::string &target) = 0;
     // Reads fewer bytes only at the end of the file. The attributes are from after the reading. Returns EAGAIN if the
-    // file changed between two parts. `in_stripes`: little else is under way, so many connections may take part.
+    // file changed between two parts. `in_stripes`: little else is in flight, so many connections may take part.
     virtual int read(const User &, const Handle &, uint64_t offset, size_t count, bool in_stripes, std::string &,
                      Attr &) = 0;
     // Writes to the server's disk, not only to its memory. Returns an error if not all could be written.
@@ -174,11 +176,11 @@ class Source {
                       std::vector<Change> &) = 0;
     // `verifier` makes it an exclusive creation, after which the caller sets the attributes.
     virtual int create(const User &, const Handle &, const std::string &name, const NewAttr &,
-                       const std::optional<uint64_t> &verifier, Made &, Change &) = 0;
-    virtual int mkdir(const User &, const Handle &, const std::string &name, const NewAttr &, Made &, Change &) = 0;
-    virtual int symlink(const User &, const Handle &, const std::string &name, const std::string &target, Made &,
+                       const std::optional<uint64_t> &verifier, NewEntry &, Change &) = 0;
+    virtual int mkdir(const User &, const Handle &, const std::string &name, const NewAttr &, NewEntry &, Change &) = 0;
+    virtual int symlink(const User &, const Handle &, const std::string &name, const std::string &target, NewEntry &,
                         Change &) = 0;
-    virtual int mknod(const User &, const Handle &, const std::string &name, mode_t, dev_t, const NewAttr &, Made &,
+    virtual int mknod(const User &, const Handle &, const std::string &name, mode_t, dev_t, const NewAttr &, NewEntry &,
                       Change &) = 0;
     virtual int remove(const User &, const Handle &, const std::string &name, bool is_directory, Change &) = 0;
     virtual int rename(const User &, const Handle &from, const std::string &name, const Handle &to,
@@ -186,8 +188,8 @@ class Source {
     virtual int link(const User &, const Handle &, const Handle &directory, const std::string &name,
                      std::optional<Attr> &, Change &, bool &was_repeated) = 0;
     // The whole directory without "." and "..", and its attributes from the beginning.
-    virtual int list(const User &, const Handle &, std::vector<Listed> &, std::optional<Attr> &, Patience) = 0;
-    virtual int statfs(const User &, const Handle &, struct statvfs &, Patience) = 0;
+    virtual int list(const User &, const Handle &, std::vector<ListedEntry> &, std::optional<Attr> &, WaitPolicy) = 0;
+    virtual int statfs(const User &, const Handle &, struct statvfs &, WaitPolicy) = 0;
 };
 
 }  // namespace ctdbpy_cache

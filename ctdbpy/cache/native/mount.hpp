@@ -2,7 +2,7 @@
 // One mounted file system: its start and end, its threads, and what the administrator can ask of it.
 #pragma once
 
-#include "answers.hpp"
+#include "fuse_ops.hpp"
 
 namespace ctdbpy_cache {
 
@@ -27,8 +27,8 @@ class Mount {
         std::string options = "default_permissions,allow_other,subtype=ctdbpy-cache," + more_options;
         const char *words[] = {"ctdbpy-cache", "-o", options.c_str()};
         fuse_args args = FUSE_ARGS_INIT(3, const_cast<char **>(words));
-        static const fuse_lowlevel_ops answers = Answers::table();
-        fuse_session *session = fuse_session_new(&args, &answers, sizeof answers, &all_);
+        static const fuse_lowlevel_ops fuse_ops = FuseOps::table();
+        fuse_session *session = fuse_session_new(&args, &fuse_ops, sizeof fuse_ops, &all_);
         fuse_opt_free_args(&args);
         if (!session || fuse_session_mount(session, place.c_str())) {
             if (session) fuse_session_destroy(session);
@@ -39,11 +39,11 @@ class Mount {
         core_.is_serving = true;
         {
             std::lock_guard lock(core_.mutex);
-            core_.tell_kernel = [this](uint64_t id) {
-                if (drop_attributes(all_.session, id) == -ENOENT) untold_.push_back(id);
+            core_.notify_kernel = [this](uint64_t id) {
+                if (drop_attributes(all_.session, id) == -ENOENT) unnotified_.push_back(id);
             };
         }
-        tending_thread_ = std::thread([this] { tend(); });
+        tick_thread_ = std::thread([this] { tick(); });
         session_thread_ = std::thread([this] {
             fuse_loop_config *config = fuse_loop_cfg_create();
             fuse_loop_cfg_set_max_threads(config, 200);
@@ -62,11 +62,11 @@ class Mount {
         if (!all_.session) return true;
         double end_s = now_s() + limit_s;
         bool is_clean = all_.files.finish(limit_s);
-        all_.drafts.tend(0);
+        all_.drafts.tick(0);
         all_.backlog.finish(end_s - now_s());
         {
             std::lock_guard lock(core_.mutex);
-            core_.tell_kernel = [](uint64_t) {};
+            core_.notify_kernel = [](uint64_t) {};
         }
         fuse_session_exit(all_.session);
         fuse_session_unmount(all_.session);
@@ -82,18 +82,18 @@ class Mount {
             std::this_thread::sleep_for(std::chrono::milliseconds(20));
         }
         session_thread_.join();
-        tending_thread_.join();
+        tick_thread_.join();
         all_.backlog.stop();
-        for (Pool *pool : {&core_.readers, &core_.senders, &core_.checkers, &core_.housework}) pool->stop();
+        for (ThreadPool *pool : {&core_.readers, &core_.senders, &core_.checkers, &core_.maintenance}) pool->stop();
         all_.listings.save();
         fuse_session_destroy(std::exchange(all_.session, nullptr));
         close(ended_);
         return is_clean;
     }
 
-    Figures figures() {
+    Statistics statistics() {
         double cut_since_s = core_.source->cut_since_s();
-        Figures found{
+        Statistics found{
             {"is_cut", cut_since_s != 0},
             {"cut_s", cut_since_s ? now_s() - cut_since_s : 0},
             {"cached_bytes", double(core_.store.used())},
@@ -106,12 +106,12 @@ class Mount {
             {"refused_locks", double(core_.counters.refused_locks)},
             {"lost_locks", double(all_.locks.lost())},
         };
-        found.merge(core_.source->figures());
-        found.merge(all_.backlog.figures());
+        found.merge(core_.source->statistics());
+        found.merge(all_.backlog.statistics());
         std::lock_guard lock(core_.mutex);
         found["unsent_bytes"] = double(core_.unsent);
         found["known_names"] = double(core_.by_handle.size());
-        found["is_told"] = core_.news_as_of_s && now_s() < core_.news_as_of_s + Core::NEWS_LATE_S;
+        found["is_told"] = core_.stream_as_of_s && now_s() < core_.stream_as_of_s + Core::STREAM_LAG_S_MAX;
         return found;
     }
 
@@ -125,10 +125,10 @@ class Mount {
     std::vector<Conflict> conflicts(bool clears) { return all_.backlog.conflicts(clears); }
 
     uint64_t root_fileid() const { return root_fileid_; }
-    void changed(const std::vector<uint64_t> &fileids) { all_.news.changed(fileids); }
-    void confirm(double age_s, bool has_gap) { all_.news.confirm(age_s, has_gap); }
+    void changed(const std::vector<uint64_t> &fileids) { all_.invalidator.changed(fileids); }
+    void confirm(double age_s, bool has_gap) { all_.invalidator.confirm(age_s, has_gap); }
 
-    // The following take a path below the mount point, return an errno, and never wait for a cut line.
+    // The following take a path below the mount point, return an errno, and never wait for a WAN link that is down.
 
     // The files and directories in a directory. For a file, it is the one item, without a name.
     int list(const std::string &path, std::vector<Item> &items) {
@@ -139,7 +139,7 @@ class Mount {
         if (node->attr.is_file()) items.push_back({"", false, node->attr.size});
         if (!node->attr.is_directory()) return 0;
         lock.unlock();
-        if (int error = all_.listings.list(node, who, Patience::UNLESS_CUT)) return error;
+        if (int error = all_.listings.list(node, who, WaitPolicy::UNLESS_CUT)) return error;
         lock.lock();
         if (!node->directory) return EAGAIN;
         for (const auto &[place, entry] : node->directory->entries) {
@@ -170,7 +170,7 @@ class Mount {
         std::lock_guard lock(core_.mutex);
         if (node->is_busy()) return EBUSY;
         if (node->attr.is_directory())
-            core_.doubt(*node);
+            core_.invalidate(*node);
         else
             core_.outdate(*node);
         core_.store.forget(node->handle);
@@ -189,7 +189,7 @@ class Mount {
             who = {node->attr.uid, node->attr.gid, {}};
             if (!node->attr.is_directory()) return ENOTDIR;
             lock.unlock();
-            Found found;
+            LookupResult found;
             if (int error = all_.names.lookup(node, name, who, found)) return error;
             if (!found.node) return ENOENT;
             node = found.node;
@@ -212,7 +212,7 @@ class Mount {
             bytes.copy(reinterpret_cast<char *>(&attr), sizeof attr);
         }
         double asked_s = now_s();
-        int error = core_.source->getattr(User{}, handle, attr, Patience::UNLESS_CUT);
+        int error = core_.source->getattr(User{}, handle, attr, WaitPolicy::UNLESS_CUT);
         if (error && !attr.type) throw std::runtime_error("cannot mount '" + name + "': " + strerror(error));
         core_.store.set_fact("handle " + name, handle);
         core_.store.set_fact("attributes " + name, std::string(reinterpret_cast<char *>(&attr), sizeof attr));
@@ -224,36 +224,36 @@ class Mount {
         core_.by_id[Core::ROOT] = root;
     }
 
-    void tend() {
+    void tick() {
         for (unsigned turn = 0; core_.is_serving; turn++) {
-            all_.drafts.tend(UNSAVED_S_MAX);
-            all_.backlog.tend();
+            all_.drafts.tick(UNSAVED_S_MAX);
+            all_.backlog.tick();
             if (turn % 5 == 0) {
-                all_.files.tend();
-                all_.locks.tend();
-                all_.news.tend();
+                all_.files.tick();
+                all_.locks.tick();
+                all_.invalidator.tick();
                 all_.listings.save();
-                core_.store.tend();
+                core_.store.tick();
                 std::lock_guard lock(core_.mutex);
                 core_.sweep();
             }
             std::unique_lock lock(core_.mutex);
-            std::vector<uint64_t> untold = std::exchange(untold_, {});
+            std::vector<uint64_t> unnotified = std::exchange(unnotified_, {});
             lock.unlock();
             std::this_thread::sleep_for(std::chrono::milliseconds(200));
             lock.lock();
-            for (uint64_t id : untold)
-                if (core_.find(id)) core_.tell_kernel(id);
+            for (uint64_t id : unnotified)
+                if (core_.find(id)) core_.notify_kernel(id);
         }
     }
 
-    Answers all_;
+    FuseOps all_;
     Core &core_ = all_.core;
-    std::vector<uint64_t> untold_;  // the answers that introduce these inodes to the kernel were still under way
+    std::vector<uint64_t> unnotified_;  // the answers that introduce these inodes to the kernel were still in flight
     uint64_t root_fileid_ = 0;
     int ended_ = -1;
     std::atomic<bool> has_ended_ = false;
-    std::thread session_thread_, tending_thread_;
+    std::thread session_thread_, tick_thread_;
 };
 
 }  // namespace ctdbpy_cache

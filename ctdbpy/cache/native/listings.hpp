@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Whole directories: read ahead of the program that walks them, and kept on disk for times without the server.
+// Whole directories: read ahead of the program that walks them, and kept on disk for offline use.
 #pragma once
 
 #include "core.hpp"
@@ -10,10 +10,10 @@ class Listings {
   public:
     explicit Listings(Core &core) : core_(core) {}
 
-    // Makes sure that a directory is known as a whole. Returns 0 also for an old listing while the line is cut.
-    // `is_forced`: asks although the listing is trusted. With UNLESS_CUT it does not wait for a cut line even if
-    // nothing is known.
-    int list(const NodePtr &node, const User &who, Patience patience = Patience::NEEDED, bool is_forced = false) {
+    // Makes sure that a directory is known as a whole. Returns 0 also for an old listing while the WAN link is down.
+    // `is_forced`: asks although the listing is trusted. With UNLESS_CUT it does not wait for a WAN link that is down
+    // even if nothing is known.
+    int list(const NodePtr &node, const User &who, WaitPolicy policy = WaitPolicy::NEEDED, bool is_forced = false) {
         double began_s = now_s();
         std::unique_lock lock(core_.mutex);
         while (true) {
@@ -25,17 +25,17 @@ class Listings {
                     core_.counters.stale_answers++;
                     return 0;
                 }
-                if (patience == Patience::UNLESS_CUT || core_.settings.fails_when_cut) return error;
+                if (policy == WaitPolicy::UNLESS_CUT || core_.settings.fails_when_cut) return error;
             }
             do {
                 if (core_.wait(lock)) return EINTR;
-            } while (!node->directory && patience == Patience::NEEDED && !core_.settings.fails_when_cut &&
+            } while (!node->directory && policy == WaitPolicy::NEEDED && !core_.settings.fails_when_cut &&
                      core_.source->is_cut() && !core_.store.listing(node->handle));
         }
     }
 
     // Asks for the directories that a program may open next: those below this one, and the ones beside it.
-    void look_ahead(const NodePtr &node, const User &who) {
+    void prefetch(const NodePtr &node, const User &who) {
         std::vector<NodePtr> next;
         {
             std::lock_guard lock(core_.mutex);
@@ -68,7 +68,7 @@ class Listings {
         node->ahead_s = now_s();
         if (core_.readers.waiting() > AHEAD_WAITING_MAX) return;
         core_.readers.add([this, node, who] {
-            if (list(node, who, Patience::UNLESS_CUT)) return;
+            if (list(node, who, WaitPolicy::UNLESS_CUT)) return;
             std::lock_guard lock(core_.mutex);
             NodePtr parent = node->parent.lock();
             if (!parent || !parent->directory || parent->directory->entries.size() > BESIDE_MAX) return;
@@ -107,16 +107,16 @@ class Listings {
         if (!is_forced && node->directory && node->directory->entries.size() > MANY) known = node->directory->version;
         lock.unlock();
         double asked_s = now_s();
-        std::vector<Listed> listed;
+        std::vector<ListedEntry> listed;
         std::optional<Attr> attr;
-        int error = known ? core_.source->getattr(who, node->handle, attr.emplace(), Patience::UNLESS_CUT) : 0;
+        int error = known ? core_.source->getattr(who, node->handle, attr.emplace(), WaitPolicy::UNLESS_CUT) : 0;
         bool is_same = known && attr->version() == known;
-        if (!error && !is_same) error = core_.source->list(who, node->handle, listed, attr, Patience::UNLESS_CUT);
+        if (!error && !is_same) error = core_.source->list(who, node->handle, listed, attr, WaitPolicy::UNLESS_CUT);
         lock.lock();
         node->is_listing = false;
         node->misses = 0;
         core_.changed.notify_all();
-        if (error == ESTALE) core_.doubt_name(*node);
+        if (error == ESTALE) core_.invalidate_name(*node);
         if (error) return error;
         if (!is_same) merge(node, listed, asked_s);
         if (attr) core_.note(*node, *attr, asked_s);
@@ -124,12 +124,12 @@ class Listings {
         directory.reader = who;
         directory.version = attr && node->changed_here_s < asked_s ? std::optional(attr->version()) : std::nullopt;
         directory.listed_s = asked_s;
-        directory.check = core_.check_of(*node, asked_s);
+        directory.check = core_.freshness_of(*node, asked_s);
         return 0;
     }
 
     // Takes a listing. Names that were learned after it was asked for, and those of the journal, stay as they are.
-    void merge(const NodePtr &node, const std::vector<Listed> &listed, double asked_s) {
+    void merge(const NodePtr &node, const std::vector<ListedEntry> &listed, double asked_s) {
         if (!node->directory) {
             node->directory = std::make_unique<Directory>();
             node->outdate_pages();
@@ -139,7 +139,7 @@ class Listings {
         auto stays = [&](const std::string &name) { return node->asked.count(name) || node->pending.count(name); };
         Directory &directory = *node->directory;
         directory.round++;
-        for (const Listed &each : listed) {
+        for (const ListedEntry &each : listed) {
             if (stays(each.name) || (!core_.own_prefix.empty() && each.name.starts_with(core_.own_prefix))) continue;
             NodePtr child = each.handle.empty() ? nullptr : core_.node_of(each.handle);
             if (child && each.attr) core_.note(*child, *each.attr, asked_s);
@@ -176,7 +176,7 @@ class Listings {
     void ask_ahead(const NodePtr &node, const User &who, int depth) {
         if (core_.readers.waiting() > AHEAD_WAITING_MAX) return;
         core_.readers.add([this, node, who, depth] {
-            if (list(node, who, Patience::UNLESS_CUT) || !depth) return;
+            if (list(node, who, WaitPolicy::UNLESS_CUT) || !depth) return;
             std::vector<NodePtr> next;
             {
                 std::lock_guard lock(core_.mutex);
@@ -201,9 +201,9 @@ class Listings {
     bool recall(const NodePtr &node) {
         std::optional<std::string> packed = core_.store.listing(node->handle);
         if (!packed) return false;
-        std::vector<Listed> listed;
+        std::vector<ListedEntry> listed;
         for (Reader reader(*packed); reader.left();) {
-            Listed each;
+            ListedEntry each;
             each.name = reader.opaque(Source::NAME_MAX_BYTES);
             each.handle = reader.opaque(Source::HANDLE_MAX);
             reader.fixed(sizeof(Attr)).copy(reinterpret_cast<char *>(&each.attr.emplace()), sizeof(Attr));

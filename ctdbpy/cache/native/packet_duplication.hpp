@@ -19,7 +19,7 @@
 
 namespace ctdbpy_cache {
 
-// While a tap exists, it collects the packets that this computer sends to one TCP port. Without CAP_NET_RAW it stays
+// While a tap exists, it collects the packets that this host sends to one TCP port. Without CAP_NET_RAW it stays
 // empty. Its destructor waits some milliseconds for the kernel.
 class Tap {
   public:
@@ -97,18 +97,18 @@ class Tap {
     uint8_t packet_[64 << 10];
 };
 
-// Decides when copies are worth their bytes: the line loses packets, and is idle while a program waits for the server.
-// The transport's lock guards it.
-class Copies {
+// Decides when copies are worth their bytes: the WAN link loses packets, and is idle while a program waits for the
+// server. The transport's lock guards it.
+class PacketDuplicator {
   public:
-    explicit Copies(uint16_t port) : port_(port) {}
+    explicit PacketDuplicator(uint16_t port) : port_(port) {}
 
     void note_loss() { lossy_until_s_ = now_s() + LOSSY_S; }
 
-    // A small write took so many times the line's shortest round trip.
+    // A small write took so many times the WAN link's shortest round trip.
     void note_write(double round_trips) { round_trips_ += 0.05 * (std::min(round_trips, 3.0) - round_trips_); }
 
-    // Changes are about to be sent, and no other change or long call is under way.
+    // Changes are about to be sent, and no other change or long call is in flight.
     void begin() {
         left_ = now_s() < lossy_until_s_ && round_trips_ < ROUND_TRIPS_MAX ? BYTES_MAX : 0;
         if (!left_) return;
@@ -126,7 +126,7 @@ class Copies {
         bytes_ += sent;
     }
 
-    // A tap adds some work to each packet of this computer. The caller destroys it, without holding the lock.
+    // A tap adds some work to each packet of this host. The caller destroys it, without holding the lock.
     std::unique_ptr<Tap> take_unused_tap() { return now_s() - began_s_ > UNUSED_S ? std::move(tap_) : nullptr; }
 
     uint64_t bytes() const { return bytes_; }
@@ -134,7 +134,8 @@ class Copies {
   private:
     static constexpr size_t BYTES_MAX = 160 << 10;  // for each `begin`
     static constexpr double LOSSY_S = 600, UNUSED_S = 10;
-    // If the stripes of a write take longer on average, the line is narrow or full. Copies would delay the next call.
+    // If the stripes of a write take longer on average, the WAN link is narrow or full. Copies would delay the next
+    // call.
     static constexpr double ROUND_TRIPS_MAX = 1.5;
 
     const uint16_t port_;

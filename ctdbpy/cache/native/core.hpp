@@ -6,21 +6,21 @@
 
 #include <unordered_set>
 
-#include "local.hpp"
+#include "local_source.hpp"
 #include "nfs3.hpp"
 #include "nodes.hpp"
-#include "pool.hpp"
+#include "thread_pool.hpp"
 
 namespace ctdbpy_cache {
 
 struct Settings {
-    std::string host, path, directory;  // without a host, `path` is a directory of this computer
+    std::string host, path, directory;  // without a host, `path` is a directory of this host
     uint16_t port = 2049, mount_port = 0;
     uint64_t limit = 10ull << 30;
     double keep_free_percent = 10;
     double max_age_s = 30;
     double cut_after_s = 5;
-    bool fails_when_cut = false, writes_back = false, has_news = false, sends_copies = true;
+    bool fails_when_cut = false, writes_back = false, has_change_stream = false, sends_copies = true;
 };
 
 struct Counters {
@@ -41,8 +41,8 @@ struct Core {
     static constexpr size_t UNSENT_MAX = 64 << 20;
     static constexpr size_t FEW_NAMES = 200;  // reading so many costs hardly more than asking for one
     static constexpr double LONG_AGO_S = 1e-9;
-    static constexpr double NEWS_LATE_S = 3;   // a stream that is further behind counts as lost
-    static constexpr double TOLD_KEPT_S = 60;  // news can overtake answers, so they are remembered
+    static constexpr double STREAM_LAG_S_MAX = 3;   // a stream that is further behind counts as lost
+    static constexpr double INVALIDATION_KEPT_S = 60;  // notifications can overtake answers, so they are remembered
 
     explicit Core(const Settings &given)
         : settings(given), store(given.directory, given.limit, given.keep_free_percent), source(connect(given)) {}
@@ -63,18 +63,18 @@ struct Core {
     uint64_t next_id = ROOT;
     size_t unsent = 0;
 
-    std::unordered_map<uint64_t, double> told_s;  // by fileid: when the main site reported a change
-    double doubted_s = 0;                         // answers to earlier questions are not trusted
-    double news_as_of_s = 0;                      // all changes between `doubted_s` and then were reported
+    std::unordered_map<uint64_t, double> reported_s;  // by fileid: when the main site reported a change
+    double invalidated_s = 0;                         // answers to earlier queries are not trusted
+    double stream_as_of_s = 0;                      // all changes between `invalidated_s` and then were reported
 
     std::map<std::string, Traffic> traffic;
     double traffic_wanted_until_s = 0;
 
     // Neither waits. The first drops the kernel's attributes, the second asks the server in the background.
-    std::function<void(uint64_t)> tell_kernel = [](uint64_t) {};
+    std::function<void(uint64_t)> notify_kernel = [](uint64_t) {};
     std::function<void(Node &)> recheck;
 
-    Pool readers{64}, senders{32}, checkers{32}, housework{2};
+    ThreadPool readers{64}, senders{32}, checkers{32}, maintenance{2};
 
     // Waits for `changed`. Returns EINTR if the program was killed meanwhile, or if the mount ends.
     int wait(std::unique_lock<std::mutex> &lock) {
@@ -108,9 +108,9 @@ struct Core {
         return found == by_id.end() ? nullptr : found->second;
     }
 
-    // Makes the kernel ask for the attributes. Only if it has some, since it also ignores an answer under way.
+    // Makes the kernel ask for the attributes. Only if it has some, since it also ignores an answer in flight.
     void withdraw(Node &node) {
-        if (std::exchange(node.is_attr_shown, false) && node.lookups) tell_kernel(node.id);
+        if (std::exchange(node.is_attr_shown, false) && node.lookups) notify_kernel(node.id);
     }
 
     // Programs that have `from` open now use `to`, which the kernel must not know yet.
@@ -137,36 +137,36 @@ struct Core {
 
     // -- trust -----------------------------------------------------------------------------------
 
-    double until_s(const Check &check) const {
-        static constexpr double TOLD_AGE_S_MAX = 3600;  // for changes that no head node sees
-        if (check.asked_s <= doubted_s) return check.brief_until_s;
-        double told_until_s = news_as_of_s ? news_as_of_s + std::max(settings.max_age_s, NEWS_LATE_S) : 0;
+    double until_s(const Freshness &check) const {
+        static constexpr double STREAM_AGE_S_MAX = 3600;  // for changes that no head node sees
+        if (check.asked_s <= invalidated_s) return check.brief_until_s;
+        double stream_until_s = stream_as_of_s ? stream_as_of_s + std::max(settings.max_age_s, STREAM_LAG_S_MAX) : 0;
         return std::max({check.brief_until_s, check.asked_s + settings.max_age_s,
-                         std::min(told_until_s, check.asked_s + TOLD_AGE_S_MAX)});
+                         std::min(stream_until_s, check.asked_s + STREAM_AGE_S_MAX)});
     }
 
-    bool trusts(const Check &check) const { return until_s(check) > now_s(); }
+    bool trusts(const Freshness &check) const { return until_s(check) > now_s(); }
 
-    // Our own changes come back as news. If programs had to wait for the server after each, they would write half as
-    // fast. So news of something just changed here are verified in the background.
+    // Our own changes come back as notifications. If programs had to wait for the server after each, they would write
+    // half as fast. So notifications of something just changed here are verified in the background.
     static bool expects_echo(const Node &node) {
         if (now_s() - node.changed_here_s > 1) return node.is_busy();
         return !node.attr.is_directory() || (node.directory && node.directory->entries.size() <= FEW_NAMES);
     }
 
     // The check for an answer about this node that has just arrived.
-    Check check_of(Node &node, double asked_s) {
-        if (!settings.has_news) return {asked_s};
-        auto told = told_s.find(node.attr.fileid);
-        if (now_s() - asked_s > TOLD_KEPT_S) return {};
-        if (told == told_s.end() || told->second < asked_s) return {asked_s};
+    Freshness freshness_of(Node &node, double asked_s) {
+        if (!settings.has_change_stream) return {asked_s};
+        auto reported = reported_s.find(node.attr.fileid);
+        if (now_s() - asked_s > INVALIDATION_KEPT_S) return {};
+        if (reported == reported_s.end() || reported->second < asked_s) return {asked_s};
         if (!expects_echo(node)) return {};
         recheck(node);
         return {asked_s};
     }
 
     // The next program that needs the node, or a name in it, waits for the server's answer.
-    void doubt(Node &node) {
+    void invalidate(Node &node) {
         node.check = {};
         node.misses = 0;
         for (auto &[name, asked] : node.asked) asked.check = {};
@@ -178,9 +178,9 @@ struct Core {
     }
 
     // The server no longer knows the file, so its name is gone or belongs to another file.
-    void doubt_name(Node &node) {
-        doubt(node);
-        if (NodePtr parent = node.parent.lock()) doubt(*parent);
+    void invalidate_name(Node &node) {
+        invalidate(node);
+        if (NodePtr parent = node.parent.lock()) invalidate(*parent);
     }
 
     // -- answers ---------------------------------------------------------------------------------
@@ -192,7 +192,7 @@ struct Core {
         return node.data;
     }
 
-    // Another computer has changed the file. Programs that are reading it keep the old version, as a snapshot.
+    // Another host has changed the file. Programs that are reading it keep the old version, as a snapshot.
     void outdate(Node &node) {
         if (node.attr.is_file() && node.opens && !node.is_live) {
             NodePtr snapshot = new_node(node.handle);
@@ -208,9 +208,9 @@ struct Core {
         node.outdate_pages();
     }
 
-    // Takes an answer about a node, unless a newer one is known. `asked_s`: when the question was asked.
+    // Records an answer about a node, unless a newer one is known. `asked_s`: when the query was asked.
     void note(Node &node, const Attr &attr, double asked_s) {
-        // Of two questions that were under way together, the server may have answered the later one first.
+        // Of two queries that were in flight together, the server may have answered the later one first.
         bool is_older = attr.ctime == node.attr.ctime ? asked_s < node.asked_s : attr.ctime < node.attr.ctime;
         if ((asked_s < node.answered_s && is_older) || node.is_busy()) return;
         Version now = attr.version();
@@ -226,7 +226,7 @@ struct Core {
         set_attr(node, attr, asked_s);
     }
 
-    // Takes what a call of our own has changed. `asked_s`: when it was made.
+    // Records what a call of our own has changed. `asked_s`: when it was made.
     void note_own(Node &node, const Change &change, double asked_s) {
         node.changed_here_s = now_s();
         if (!change.after || node.is_busy()) {
@@ -238,15 +238,15 @@ struct Core {
         else if (change.after->version() != node.attr.version())
             outdate(node);
         set_attr(node, *change.after, asked_s);
-        node.asked_s = now_s();  // answers to earlier questions may be from before the change
+        node.asked_s = now_s();  // answers to earlier queries may be from before the change
     }
 
-    // The same for a directory. Its names stay valid unless another computer has changed it, too.
+    // The same for a directory. Its names stay valid unless another host has changed it, too.
     void note_names(Node &node, const Change &change, double asked_s) {
         if (Directory *directory = node.directory.get()) {
             bool is_known = change.before && change.after && directory->version;
             bool is_only_ours = is_known && change.before == directory->version;
-            if (is_known && !is_only_ours && now_s() > news_as_of_s + NEWS_LATE_S) directory->check = {};
+            if (is_known && !is_only_ours && now_s() > stream_as_of_s + STREAM_LAG_S_MAX) directory->check = {};
             directory->version = is_only_ours ? std::optional(change.after->version()) : std::nullopt;
         }
         note_own(node, change, asked_s);
@@ -262,7 +262,7 @@ struct Core {
         node.check = {};
         if (asked_s == LONG_AGO_S) return;
         node.answered_s = now_s();
-        node.check = check_of(node, asked_s);
+        node.check = freshness_of(node, asked_s);
         node.check.brief_until_s = now_s() + std::min(BRIEF_S, settings.max_age_s);
     }
 
@@ -286,12 +286,12 @@ struct Core {
 
   private:
     static std::unique_ptr<Source> connect(const Settings &given) {
-        if (given.host.empty()) return std::make_unique<Local>(given.path);
+        if (given.host.empty()) return std::make_unique<LocalSource>(given.path);
         return std::make_unique<Nfs>(given.host, given.port, given.mount_port, given.path, given.cut_after_s,
                                      given.fails_when_cut, given.sends_copies);
     }
 
-    // What is cached of the file stays valid for a version that this computer has made.
+    // What is cached of the file stays valid for a version that this host has made.
     void keep_content(Node &node, const Version &next) {
         if (!node.attr.is_file()) return;
         if (next.size != node.attr.size) {

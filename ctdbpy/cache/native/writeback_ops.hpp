@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// What programs do to files with --write-back. Each changed file is a draft: a whole copy in the journal.
+// File operations with --write-back. Each changed file is a draft: a whole copy in the journal.
 //
 // Calls that the journal cannot take return THROUGH. The caller then sends them straight to the main site.
 #pragma once
 
-#include "backlog.hpp"
-#include "files.hpp"
+#include "writeback_queue.hpp"
+#include "file_ops.hpp"
 
 namespace ctdbpy_cache {
 
 constexpr int THROUGH = -1;
 
-class Drafts {
+class WritebackOps {
   public:
-    Drafts(Core &core, Journal &journal, Backlog &backlog, Names &names, Files &files)
+    WritebackOps(Core &core, Journal &journal, WritebackQueue &backlog, NamespaceOps &names, FileOps &files)
         : core_(core), journal_(journal), backlog_(backlog), names_(names), files_(files) {}
 
-    int create(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, Found &found) {
-        ContentPtr content = accepts() && core_.store.take_free_space(0) ? journal_.content() : nullptr;
+    int create(const NodePtr &parent, const std::string &name, const User &who, mode_t mode, LookupResult &found) {
+        ContentPtr content = accepts() && core_.store.reserve_free_space(0) ? journal_.content() : nullptr;
         if (!content || content->open(O_WRONLY | O_CREAT).error) return through(parent, name);
         std::unique_lock lock(core_.mutex);
         Attr attr;
@@ -37,12 +37,12 @@ class Drafts {
     int take(const NodePtr &node, const User &who, uint64_t size = UINT64_MAX) {
         if (!accepts()) return THROUGH;
         std::unique_lock lock(core_.mutex);
-        Backlog::Name name{node->parent.lock(), node->name, {node->handle, node->attr}};
+        WritebackQueue::Name name{node->parent.lock(), node->name, {node->handle, node->attr}};
         Attr attr = node->attr;
         attr.size = std::min(attr.size, size);
         uint64_t id = node->id;
         if (!node->lookups) return MOVED;  // another thread was faster
-        Found found;
+        LookupResult found;
         bool is_named = name.parent && names_.find(name.parent, name.name, found) && found.node == node;
         bool can = is_named && attr.size <= TAKEN_MAX && can_replace(*node, *name.parent, who);
         lock.unlock();
@@ -114,7 +114,7 @@ class Drafts {
         return seal(node, std::nullopt);
     }
 
-    // When it returns 0, the draft survives a power cut as it is now.
+    // When it returns 0, the draft survives a power loss as it is now.
     int flush(const NodePtr &node) {
         std::lock_guard lock(node->draft->mutex);
         if (!node->draft->content) return MOVED;
@@ -122,7 +122,7 @@ class Drafts {
     }
 
     int remove(const NodePtr &parent, const std::string &name, const User &who) {
-        Backlog::Name where{parent, name, {}};
+        WritebackQueue::Name where{parent, name, {}};
         NodePtr node;
         if (int error = find(where, who, node)) return error;
         if (!node) return ENOENT;
@@ -131,7 +131,7 @@ class Drafts {
 
     int rename(const NodePtr &parent, const std::string &name, const NodePtr &new_parent, const std::string &new_name,
                const User &who) {
-        Backlog::Name from{parent, name, {}}, to{new_parent, new_name, {}};
+        WritebackQueue::Name from{parent, name, {}}, to{new_parent, new_name, {}};
         NodePtr node, replaced;
         if (int error = find(from, who, node)) return error == THROUGH ? through(new_parent, new_name) : error;
         int error = find(to, who, replaced);
@@ -151,7 +151,7 @@ class Drafts {
 
     int rmdir(const NodePtr &parent, const std::string &name) {
         std::unique_lock lock(core_.mutex);
-        Found found;
+        LookupResult found;
         if (!names_.find(parent, name, found) || !found.node) return THROUGH;
         for (const auto &[inner, node] : found.node->pending)
             if (node) return ENOTEMPTY;
@@ -171,13 +171,13 @@ class Drafts {
         return error ? error : MOVED;
     }
 
-    // Saves the drafts that programs have left open and unsaved for so long.
-    void tend(double age_s) {
+    // Saves the drafts that programs have left open and unsaved for this long.
+    void tick(double age_s) {
         for (const NodePtr &node : backlog_.unsaved(age_s)) flush(node);
     }
 
   private:
-    static constexpr uint64_t TAKEN_MAX = 16 << 20;  // a larger file would cross the line twice for one changed byte
+    static constexpr uint64_t TAKEN_MAX = 16 << 20;  // a larger file would cross the WAN twice for one changed byte
     static constexpr size_t BLOCK = 1 << 20;
 
     bool accepts() { return core_.settings.writes_back && !backlog_.is_full(); }
@@ -214,10 +214,10 @@ class Drafts {
     }
 
     // Finds what a name stands for. The kernel has just looked it up, and the program acts on that answer.
-    int find(Backlog::Name &name, const User &who, NodePtr &node) {
+    int find(WritebackQueue::Name &name, const User &who, NodePtr &node) {
         std::unique_lock lock(core_.mutex);
         if (!core_.settings.writes_back && !name.parent->pending.count(name.name)) return THROUGH;
-        Found found;
+        LookupResult found;
         if (!names_.find(name.parent, name.name, found)) {
             lock.unlock();
             if (int error = names_.lookup(name.parent, name.name, who, found)) return error;
@@ -240,7 +240,7 @@ class Drafts {
 
     // The following are called with the draft's lock held.
 
-    int seal(const NodePtr &node, const std::optional<Backlog::Name> &to) {
+    int seal(const NodePtr &node, const std::optional<WritebackQueue::Name> &to) {
         int error = node->draft->dirty_s ? journal_.sync(*node->draft->content) : 0;
         if (!error) error = backlog_.save(node, to);
         if (!error) node->draft->dirty_s = 0;
@@ -273,9 +273,9 @@ class Drafts {
 
     Core &core_;
     Journal &journal_;
-    Backlog &backlog_;
-    Names &names_;
-    Files &files_;
+    WritebackQueue &backlog_;
+    NamespaceOps &names_;
+    FileOps &files_;
 };
 
 }  // namespace ctdbpy_cache

@@ -4,7 +4,7 @@
 
 #include <deque>
 
-#include "store.hpp"
+#include "disk_store.hpp"
 
 namespace ctdbpy_cache {
 
@@ -13,15 +13,15 @@ struct Node;
 using NodePtr = std::shared_ptr<Node>;
 
 // How recent an answer is. `Core::until_s` says how long it is trusted.
-struct Check {
+struct Freshness {
     double asked_s = 0;  // 0: the server has to be asked again
     double brief_until_s = 0;
 };
 
 // One name that was looked up or changed since its directory was read.
-struct Asked {
+struct CachedLookup {
     NodePtr node;  // null if the name does not exist
-    Check check;
+    Freshness check;
     double learned_s = 0;
 };
 
@@ -38,7 +38,7 @@ struct Directory {
     std::map<uint64_t, Entry> entries;
     std::unordered_map<std::string_view, uint64_t> places;
     std::optional<Version> version;  // of the directory that has exactly these entries
-    Check check;
+    Freshness check;
     double listed_s = 0;
     User reader;  // a user who may read it
     uint64_t round = 0, next_place = FIRST_PLACE;
@@ -76,10 +76,10 @@ struct Piece {
 };
 
 // Written by programs here, and not yet at the main site.
-struct Writing {
+struct PendingWrites {
     User who;
     std::deque<Piece> queue;
-    std::vector<std::pair<uint64_t, uint64_t>> under_way;
+    std::vector<std::pair<uint64_t, uint64_t>> in_flight;
     std::vector<Change> changes;
     Version began;
     double began_s = 0;
@@ -87,7 +87,7 @@ struct Writing {
     bool has_failed = false;  // since `began`
     double since_s = 0;
     unsigned storing = 0;  // writes that go into the cache's own file now
-    bool is_busy() const { return !queue.empty() || !under_way.empty() || storing; }
+    bool is_busy() const { return !queue.empty() || !in_flight.empty() || storing; }
 };
 
 // The checksum of a few bytes that the kernel has got.
@@ -132,9 +132,9 @@ struct Inode {
 struct Node : Inode, std::enable_shared_from_this<Node> {
     Handle handle;
     Attr attr;
-    double asked_s = 0;  // when the question was asked whose answer `attr` is
+    double asked_s = 0;  // when the query was asked whose answer `attr` is
     double answered_s = 0;
-    Check check;
+    Freshness check;
     double changed_here_s = 0;
     bool may_touch = false;  // the next change of `ctime` alone is our own
     bool is_rechecking = false, must_recheck = false;
@@ -146,11 +146,11 @@ struct Node : Inode, std::enable_shared_from_this<Node> {
 
     // Of a directory.
     std::unique_ptr<Directory> directory;
-    std::map<std::string, Asked> asked;
+    std::map<std::string, CachedLookup> asked;
     std::map<std::string, NodePtr> pending;  // names as the journal has them; null for a removed one
     Time pending_time;                       // when a program last changed one of those
     bool is_listing = false;
-    size_t misses = 0;  // single questions since it was read or has changed
+    size_t misses = 0;  // single queries since it was read or has changed
     int ahead_depth = 0;
     double file_opened_s = 0;
 
@@ -160,7 +160,7 @@ struct Node : Inode, std::enable_shared_from_this<Node> {
     unsigned openers = 0;                // threads that are fetching it for an open, or ahead of one
     double fetched_s = 0;
     uint64_t window = 0;  // how many chunks are read ahead
-    std::unique_ptr<Writing> writing;
+    std::unique_ptr<PendingWrites> writing;
     bool is_filled_here = false;  // it was empty when the programs that have it open began to write
     std::unique_ptr<std::string> target;
     std::optional<std::pair<NodePtr, std::string>> hidden;  // where its last closer finds it, to remove it
@@ -188,7 +188,7 @@ struct Node : Inode, std::enable_shared_from_this<Node> {
 };
 
 // What the kernel may keep, and for how long. Without a node, the name does not exist.
-struct Found {
+struct LookupResult {
     NodePtr node;
     double name_until_s = 0;
 };

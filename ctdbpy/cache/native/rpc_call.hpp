@@ -10,7 +10,7 @@
 namespace ctdbpy_cache {
 
 enum class Kind {
-    QUESTION,  // small, and changes nothing
+    QUERY,  // small, and changes nothing
     CHANGE,    // small
     LONG,
 };
@@ -23,12 +23,12 @@ struct Call {
     uint32_t xid = 0;
     size_t weight = 0;
     size_t link = 0;
-    double began_s = 0, again_s = 0, chase_s = 0;
+    double began_s = 0, again_s = 0, tail_probe_s = 0;
     int error = 0;
     bool is_done = false, was_sent = false, was_repeated = false, is_abandoned = false;
     bool is_once = sends_once;
     std::condition_variable ended;
-    std::shared_ptr<Call> second;  // the same question, on another connection
+    std::shared_ptr<Call> second;  // the same query, on another connection
     std::weak_ptr<Call> first;
 
     std::string_view answer() const { return std::string_view(reply).substr(results); }
