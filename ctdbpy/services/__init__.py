@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What event scripts do: each `eventscripts/NN.name.script` hands its event to a module here."""
+"""The logic of the event scripts: each `eventscripts/NN.name.script` hands its event to a module here."""

@@ -19,8 +19,8 @@ from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.runtime import checks
 from ctdbpy.services.runtime.event import SERVICES, Event
 
-#: The `monitor` of these services is a health check. The others also configure the node there, so that their
-#: own errors are faults.
+#: The `monitor` of these services is a health check. The others also configure the node there, so any error
+#: fails the event.
 _CHECKED: Final = ("dcerpcd", "multipath", "netbios", "nfs", "samba", "system", "winbind")
 
 
@@ -48,8 +48,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     except CtdbpyError as error:
         failure = error
     except OSError as error:
-        failure = ServiceError(f"cannot do what '{event}' asks of '{name}': {error}")
-    # The word is TROUBLE of host/scripts.py, whose import would cost each event that of asyncio.
+        failure = ServiceError(f"cannot handle event '{event}' for '{name}': {error}")
+    # The prefix repeats TROUBLE in host/scripts.py. Importing it would load asyncio in every event.
     troubles = (f"TROUBLE: {' '.join(each.split())}" for each in dict.fromkeys(happened.troubles))
     for line in (*happened.answers, *happened.warnings, *troubles, *([failure] if failure else [])):
         print(line)

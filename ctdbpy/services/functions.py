@@ -3,7 +3,7 @@
 
 directories                  prints CTDB_DBDIR, CTDB_DBDIR_PERSISTENT, CTDB_DBDIR_STATE as shell assignments
 setting SECTION OPTION       prints the value in ctdb.conf, or the default
-kill-connections ADDRESS     ends the TCP connections to an address
+kill-connections ADDRESS     kills the TCP connections to an address
 update-tickles [PORT]        reports the connections at a port, or all connections, to the daemon
 """
 

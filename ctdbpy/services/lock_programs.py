@@ -5,7 +5,7 @@
     python -m ctdbpy.services.lock_programs rados CLUSTER USER POOL OBJECT [SECONDS] [-n NAMESPACE] [-R]
 
 The program writes 0 (it holds the lock), 1 (another node holds it) or 3 (error) to standard output. It holds
-the lock until it gets SIGTERM or its parent ends. Error texts go to standard error, which the daemon logs.
+the lock until it gets SIGTERM or its parent exits. Error texts go to standard error, which the daemon logs.
 
 Source: cluster_mutex_helper.txt of ctdb's documentation.
 """
@@ -30,11 +30,11 @@ HELD: Final = "0"
 CONTENDED: Final = "1"
 FAILED: Final = "3"
 
-#: Interval of checks that the locked file is still in its place.
+#: How often to check that the lock file was not removed or replaced.
 CHECK_S: Final = 5.0
 #: RADOS drops a lock that was not renewed for this time. The command line can give another one.
 DURATION_S: Final = 10
-#: The program ends after this part of that time without a renewal, so that the daemon can stop serving first.
+#: Without a renewal, exit after this fraction of the duration, so that the daemon can stop serving first.
 TRUSTED_SHARE: Final = 0.9
 #: How long Ceph may take for its first answer.
 CONNECT_S: Final = 30.0
@@ -51,14 +51,14 @@ class Failure(Exception):
     """The lock cannot be taken, or was lost."""
 
 
-#: A function to call while the lock is held, and the interval in seconds. It raises Failure if the lock is
+#: A function to call while the lock is held, and the interval in seconds. It raises LockError if the lock is
 #: lost.
 Renewal = tuple[float, Callable[[], None]]
 
 
 @contextmanager
 def hold_file(path: str) -> Iterator[Renewal]:
-    """Hold an fcntl lock on the file's first byte, as both daemons do. Raises Contended and Failure."""
+    """Hold an fcntl lock on the file's first byte, as both daemons do. Raises Contended and LockError."""
     try:
         fd = lock_helper.take(path)
     except lock_helper.Failure as failure:
@@ -68,7 +68,7 @@ def hold_file(path: str) -> Iterator[Renewal]:
     status = os.fstat(fd)
 
     def check() -> None:
-        # Do not open the file here: closing any of its descriptors would end this process's lock.
+        # Do not open the file here: closing any of its descriptors would release this process's lock.
         try:
             found = os.stat(path)
         except OSError as error:
@@ -80,14 +80,14 @@ def hold_file(path: str) -> Iterator[Renewal]:
 
 
 class _Deadline:
-    """Ends the process at a set time. Calls of librados wait for ever if Ceph cannot be reached."""
+    """Exits the process at a deadline. librados calls block forever if Ceph cannot be reached."""
 
     def __init__(self, text: str) -> None:
         self._text = text
         self._timer: threading.Timer | None = None
 
     def set(self, in_s: float | None) -> None:
-        """Replace the time. None: never."""
+        """Replace the deadline. None cancels it."""
         if self._timer is not None:
             self._timer.cancel()
         if in_s is not None:
@@ -109,9 +109,9 @@ class _Deadline:
 def hold_object(
     cluster: str, user: str, pool: str, name: str, duration_s: int = DURATION_S, namespace: str = ""
 ) -> Iterator[Renewal]:
-    """Hold an exclusive lock on a RADOS object, and renew it. Raises Contended and Failure.
+    """Hold an exclusive lock on a RADOS object, and renew it. Raises Contended and LockError.
 
-    The process ends before a lock runs out that it could not renew: another node may take it then.
+    If renewal fails, the process exits before the lock expires and another node can acquire it.
     """
     try:
         rados: Any = importlib.import_module("rados")
@@ -147,7 +147,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Take one lock and hold it. Returns the exit code."""
     parent = os.getppid()
     if parent == 1:
-        # The parent is now process 1, so the daemon that wanted the lock has ended.
+        # The parent is now process 1, so the daemon that wanted the lock has exited.
         return 1
     ended = os.pidfd_open(parent)
     told, telling = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)

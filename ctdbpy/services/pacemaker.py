@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Pacemaker as a fence device, for hosts that run both clusters.
 
-    python -m ctdbpy.services.pacemaker wait DEED PNN ADDRESS
-    python -m ctdbpy.services.pacemaker fence DEED PNN ADDRESS
+    python -m ctdbpy.services.pacemaker wait ACTION PNN ADDRESS
+    python -m ctdbpy.services.pacemaker fence ACTION PNN ADDRESS
 
-Only one side may decide which nodes are fenced. With `wait`, Pacemaker decides: this program ends when it has
-fenced the node. With `fence`, ctdbpyd decides, and Pacemaker's fence devices carry it out; Pacemaker's own
-decisions are then off (stonith-enabled=false).
+Only one side may decide which nodes are fenced. With `wait`, Pacemaker decides: this program exits when
+Pacemaker has fenced the node. With `fence`, ctdbpyd decides, and Pacemaker's fence devices carry it out;
+Pacemaker's own decisions are then off (stonith-enabled=false).
 
-DEED is `off` or `status`, as the daemon calls fence commands. Status 0 after `off`: the node was certainly
-switched off. After `status`: 0 means on, and 2 off.
+ACTION is `off` or `status`, as the daemon calls fence commands. Status 0 after `off`: the node was certainly
+powered off. After `status`: 0 means on, and 2 off.
 
 Source: crm_mon(8), stonith_admin(8) and the XML schemas of Pacemaker 2.1.
 """
@@ -43,12 +43,13 @@ ON: Final = 0
 OFF: Final = 2
 
 _ASK_LIMIT_S: Final = 10.0
-#: Ample for any fence device. The daemon ends this program sooner if the node's device has a shorter timeout.
+#: Ample for any fence device. The daemon kills this program sooner if the node's device has a shorter
+#: timeout.
 _FENCE_LIMIT_S: Final = 600
 _PAUSE_S: Final = 0.3
 #: Clocks of nodes differ, and Pacemaker may have fenced the node before ctdbpyd noticed that it was gone.
 _SKEW_S: Final = 5.0
-#: These actions take the power away at least for a moment.
+#: These actions cut the power at least for a moment.
 _DEADLY: Final = ("off", "reboot")
 _BLOCK: Final = re.compile(r"\bnode\s*\{([^{}]*)\}")
 _PAIR: Final = re.compile(r"^\s*(\w+)\s*:\s*(\S+)", re.MULTILINE)
@@ -64,7 +65,7 @@ class Fencing:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """What Pacemaker knows. nodes: by name, whether a node is online. decides: it fences lost nodes."""
+    """The cluster as crm_mon reports it. nodes: by name, whether a node is online."""
 
     nodes: dict[str, bool]
     decides: bool
@@ -72,7 +73,7 @@ class View:
 
 
 def parse_view(text: str) -> View:
-    """Read the answer of `crm_mon --output-as=xml`. Raises ServiceError."""
+    """Parse the output of `crm_mon --output-as=xml`. Raises ServiceError."""
     try:
         root = ElementTree.fromstring(text)
     except ElementTree.ParseError as error:
@@ -165,7 +166,7 @@ def _status(view: View, name: str, *, is_lost: bool) -> int:
         if is_lost:
             return OFF
         raise ServiceError(f"cannot rely on Pacemaker for '{name}': Pacemaker does not run there")
-    # Its exit status is 0 also if there is none.
+    # stonith_admin exits with 0 even if there is no device.
     said = commands.run(["stonith_admin", "--list", name, "--output-as=xml"], timeout_s=_ASK_LIMIT_S).output
     if "<item" not in said:
         raise ServiceError(f"cannot rely on Pacemaker for '{name}': it has no fence device for this node")
@@ -173,7 +174,7 @@ def _status(view: View, name: str, *, is_lost: bool) -> int:
 
 
 def _wait(name: str, lost_s: float) -> None:
-    """Wait until Pacemaker has fenced the node. The daemon ends this program when it takes too long."""
+    """Wait until Pacemaker has fenced the node. The daemon kills this program when it takes too long."""
     while not was_fenced(look(), name, lost_s):
         select.select([], [], [], _PAUSE_S)
 

@@ -40,7 +40,7 @@ class Readable(Protocol):
 
 @dataclass(slots=True)
 class Draft:
-    """The contents of an archive before it is written."""
+    """Collects members, and then writes them as an archive."""
 
     _contents: dict[str, bytes | IO[bytes]] = field(default_factory=dict)
 
@@ -92,7 +92,7 @@ class Archive:
     """An archive that is read once, from beginning to end."""
 
     def __init__(self, file: IO[bytes]) -> None:
-        """Read the manifest. Raises Damaged."""
+        """Read the manifest. Raises DamagedBackup."""
         self._unpacked = gzip.GzipFile(fileobj=file, mode="rb")
         try:
             name, size = self._head()
@@ -106,7 +106,8 @@ class Archive:
     def members(self) -> Iterator[tuple[Member, Readable]]:
         """Iterate over the members. Read a member's content, if needed, before asking for the next member.
 
-        Do not use any content before the iteration has ended without Damaged: only then is all of it checked.
+        Do not use any content before the iteration has exited without DamagedBackup: only then is all of it
+        checked.
         """
         for member in self.manifest.members():
             if self._head() != (member.name, member.size):
@@ -117,7 +118,7 @@ class Archive:
             self._skip_padding(member.size)
         rest = self._read(_END_MAX + _BLOCK)
         if len(rest) < 2 * _BLOCK:
-            raise Damaged("it is cut off")
+            raise Damaged("it is truncated")
         if any(rest) or len(rest) == _END_MAX + _BLOCK:
             raise Damaged("it is damaged: something follows its last member")
 
@@ -134,12 +135,12 @@ class Archive:
         self._take(-size % _BLOCK)
 
     def _take(self, size: int) -> bytes:
-        """Read exactly `size` bytes. Raises Damaged if there are fewer."""
+        """Read exactly `size` bytes. Raises DamagedBackup if there are fewer."""
         parts = []
         while size > 0:
             part = self._read(min(size, _CHUNK))
             if not part:
-                raise Damaged("it is cut off")
+                raise Damaged("it is truncated")
             parts.append(part)
             size -= len(part)
         return b"".join(parts)
@@ -151,7 +152,7 @@ class Archive:
                 parts.append(part)
                 size -= len(part)
         except EOFError:
-            raise Damaged("it is cut off") from None
+            raise Damaged("it is truncated") from None
         except (gzip.BadGzipFile, zlib.error) as error:
             raise Damaged(f"it is damaged: {error}") from error
         return b"".join(parts)
@@ -174,7 +175,7 @@ class _Content:
         return data
 
     def finish(self) -> None:
-        """Read the rest, and compare the checksum. Raises Damaged."""
+        """Read the rest, and compare the checksum. Raises DamagedBackup."""
         while self.read(_CHUNK):
             pass
         if self._checksum.hexdigest() != self._member.sha256:
@@ -184,12 +185,13 @@ class _Content:
 def unpack(archive: Archive, directory: Path) -> dict[str, Path]:
     """Write each member into a directory, into a file named by a number. Returns the files by member name.
 
-    Raises Damaged, OSError. If there is not enough room, raises ClientError before anything is written.
+    Raises DamagedBackup, OSError. If there is not enough space, raises ClientError before anything is
+    written.
     """
     needed = sum(member.size for member in archive.manifest.members())
     room = os.statvfs(directory)
     if needed > room.f_bavail * room.f_frsize:
-        raise ClientError(f"cannot unpack it: '{directory}' has no room for {needed >> 20} MiB")
+        raise ClientError(f"cannot unpack it: '{directory}' has no space for {needed >> 20} MiB")
     places = {}
     for number, (member, content) in enumerate(archive.members()):
         place = directory / str(number)

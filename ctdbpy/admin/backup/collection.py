@@ -56,7 +56,7 @@ _OF_THE_HOST: Final = ("/etc/", "/var/", "/usr/", "/opt/", "/root/")
 
 @dataclass(frozen=True, slots=True)
 class Belonging:
-    """A file with its content, or a link to `target`. mount: see `BackedFile`."""
+    """A file with its content, or a link to `target`. mount: see `FileEntry`."""
 
     path: str
     content: bytes = b""
@@ -82,7 +82,7 @@ def belongings(
     for path in (text for each in targets for text in _PASSWORD_FILE.findall(gathered.text(each))):
         gathered.file(path, is_secret=True)
     for pattern in (f"{paths.cluster_key}*", f"{paths.cluster_key.with_name('.cluster.key')}*"):
-        # Drafts and copies that editors keep have the same secrets.
+        # Temporary files and editors' backup copies have the same secrets.
         gathered.files(pattern, is_secret=True)
     gathered.tree(str(paths.cluster.with_name("secrets")), is_secret=True)
     for device in _fence_devices(gathered.text(str(paths.cluster))):
@@ -133,7 +133,7 @@ def _options(paths: Paths, root: Path, missing: list[str]) -> Iterator[tuple[str
 
 
 def _fence_devices(text: str) -> list[FenceDevice]:
-    """The fence devices of all nodes in a cluster file, even if it has mistakes elsewhere."""
+    """The fence devices of all nodes in a cluster file, even if it has errors elsewhere."""
     try:
         nodes = read_what_is_right(text.removeprefix(BYTE_ORDER_MARK), "")[0].nodes
     except ConfigError:
@@ -180,7 +180,7 @@ class _Gathering:
             self.file(self._path(str(place)), is_secret=is_secret)
 
     def including(self, first: str, named: Callable[[str], Iterable[str]]) -> None:
-        """Add a file, the files that `named` finds in its text, the files named in those, and so on."""
+        """Add a file, the files that `find_includes` finds in its text, and their includes in turn."""
         ahead, seen = [first], set[str]()
         while ahead:
             path = os.path.join(os.path.dirname(first), ahead.pop())

@@ -27,14 +27,14 @@ from ctdbpy.wire.constants import DbFlag
 SEALED: Final = "secrets.tar.gz.gpg"
 #: Samba's secrets in cluster databases: the machine account's password, and those of local users.
 SAMBAS_SECRETS: Final = frozenset({"secrets.tdb", "passdb.tdb"})
-#: The API's database has the private key of its authority.
+#: The API's database has the private key of its CA.
 SECRET_DATABASES: Final = SAMBAS_SECRETS | {"ctdbpy_api.tdb"}
 
 _PREFIX: Final = "cluster-"
 _SUFFIX: Final = ".tar.gz"
-#: Suffix of backups that lack something.
+#: Suffix of incomplete backups.
 _PARTIAL: Final = ".partial.tar.gz"
-#: An unfinished draft that is older than this was left behind by a process that has ended.
+#: A temporary file that is older than this was left behind by a process that has exited.
 _DRAFT_S: Final = 24 * 3600
 
 
@@ -71,7 +71,7 @@ def write_part(file: IO[bytes], part: NodePart, stored: Iterable[DatabasePart] =
 
 
 def read_part(file: IO[bytes]) -> NodePart:
-    """Read an archive of `write_part` that has no databases. Raises Damaged."""
+    """Read an archive of `write_part` that has no databases. Raises DamagedBackup."""
     archive = Archive(file)
     contents = {member.name: content.read() for member, content in archive.members()}
     manifest = archive.manifest
@@ -127,7 +127,7 @@ def _nameless(scratch: Path, *, in_memory: bool) -> IO[bytes]:
     return tempfile.TemporaryFile(dir=scratch, prefix=".cluster-")
 
 
-# -- the whole --------------------------------------------------------------------------------------
+# -- the whole cluster-----------------------------------------------------------------------------
 
 
 def write_cluster(
@@ -238,7 +238,7 @@ def _chosen(part: NodePart, *, is_secret: bool) -> NodePart:
     )
 
 
-# -- many backups -----------------------------------------------------------------------------------
+# -- retention -- -----------------------------------------------------------------------------------
 
 
 def new_path(directory: Path, *, is_whole: bool) -> Path:
@@ -248,7 +248,7 @@ def new_path(directory: Path, *, is_whole: bool) -> Path:
 
 
 def forget_old(directory: Path, keep: int) -> list[Path]:
-    """Delete old backups and abandoned drafts; the newest `keep` backups stay. Raises OSError.
+    """Delete old backups and abandoned temporary files; the newest `keep` stay. Raises OSError.
 
     Complete and incomplete backups are counted separately, so incomplete ones never replace complete ones.
     """

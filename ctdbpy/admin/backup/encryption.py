@@ -21,7 +21,7 @@ from typing import IO, Final
 from ctdbpy.config.parsing.files import is_utf_16
 from ctdbpy.errors import ClientError
 
-#: A pipe takes this much without a reader, so writing the passphrase never blocks.
+#: A pipe buffers this much without a reader, so writing the passphrase never blocks.
 _KEY_BYTES_MAX: Final = 4096
 _CHUNK: Final = 1 << 20
 _GPG: Final = (
@@ -63,14 +63,14 @@ def seal(key: bytes, write: Callable[[IO[bytes]], object], target: IO[bytes]) ->
             with process.stdin:
                 write(process.stdin)
         except BrokenPipeError:
-            pass  # gpg has ended; its own error text is used below.
+            pass  # gpg has exited; its own error text is used below.
         if process.wait() != 0:
             raise ClientError(f"cannot encrypt the secrets: {complaint()}")
 
 
 @contextmanager
 def opened(key: bytes, sealed: IO[bytes]) -> Iterator[IO[bytes]]:
-    """The decrypted data. Do not use any of it before the block has ended: only then is it authenticated.
+    """The decrypted data. Do not use any of it before the block has finished: only then is it authenticated.
 
     Raises ClientError for a wrong passphrase or a damaged file, and passes on one that the block raises.
     """

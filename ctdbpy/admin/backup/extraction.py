@@ -112,7 +112,7 @@ def _reading(path: Path) -> Iterator[IO[bytes]]:
 
 
 def _database_backup(path: Path) -> str:
-    """Say so if the file is a backup of one database; empty if it is not."""
+    """A hint if the file is a backup of one database; empty if it is not."""
     try:
         name = read_backup(str(path)).name
     except (ClientError, OSError):

@@ -33,7 +33,7 @@ from ctdbpy.store.databases import HASH_SIZE, DatabaseKind, file_name, open_flag
 from ctdbpy.store.tdb import NOSYNC, Tdb
 from ctdbpy.wire.constants import DbFlag
 
-#: Files that have an effect by their existence. Those that are not in the backup are moved away.
+#: Files that take effect just by existing. Those that are not in the backup are moved away.
 _COUNTING: Final = (
     *("ctdb.conf", "nodes", "public_addresses", "home_nodes", "ctdb.tunables", "tunables.d/*"),
     *("script.options", "events/*/*", "nfs-checks.d/*", "rc.local", "rc.local.d/*", "static-routes"),
@@ -94,7 +94,7 @@ def install(file: IO[bytes], paths: Paths, *, overwrite: bool, root: Path = Path
             for each in manifest.databases
             if each.flags & DbFlag.PERSISTENT
         ]
-        need_free()  # That took a while.
+        need_free()  # Check again: unpacking takes a while.
         change = _Change(root, var / time.strftime("before-restore-%Y%m%dT%H%M%SZ", time.gmtime()))
         for old in _old_state(paths, node.persistent, root):
             change.put_aside(old)
@@ -127,7 +127,7 @@ def _old_databases(paths: Paths, persistent: str, root: Path) -> Iterator[Path]:
 
 
 def _old_state(paths: Paths, persistent: str, root: Path) -> Iterator[Path]:
-    """Databases, their histories, and the agreements between nodes: a new cluster has to make its own."""
+    """Databases, their histories, and the quorum configuration: a new cluster has to create its own."""
     yield from _old_databases(paths, persistent, root)
     yield from sorted(_below(root, persistent).glob(".history.*"))
     yield from (each for each in _below(root, str(paths.state)).glob("*") if each.is_file())
@@ -284,7 +284,7 @@ def _is_mounted(each: Belonging) -> bool:
 
 
 def _number(name: str, known: Callable[[str], int]) -> int | None:
-    """The number of a user or group, None if this host does not have it."""
+    """The numeric id of a user or group, None if this host does not have it."""
     if name.isdecimal():
         return int(name)
     try:

@@ -116,7 +116,7 @@ class Manifest:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Parse the JSON text. Raises Damaged, also if a later release made the backup."""
+        """Parse the JSON text. Raises DamagedBackup, even if a later release made the backup."""
         try:
             found = _Row(json.loads(data))
             is_ours = found.text("format") == FORMAT
@@ -158,7 +158,7 @@ def is_foreign(path: str) -> bool:
 
 
 class _Row:
-    """A JSON object. Its methods raise Damaged if a value does not have the expected type."""
+    """A JSON object. Its methods raise DamagedBackup if a value does not have the expected type."""
 
     def __init__(self, value: object) -> None:
         if not isinstance(value, dict):
@@ -244,7 +244,7 @@ def _file(row: _Row) -> BackedFile:
 
 
 def _path(path: str) -> str:
-    """Check that a path is absolute and has no `..`. Raises Damaged."""
+    """Check that a path is absolute and has no `..`. Raises DamagedBackup."""
     if not path.startswith("/") or path.startswith("//") or os.path.normpath(path) != path or "\0" in path:
         raise Damaged(f"it would write '{path}', which is not an absolute path without '..'")
     return path

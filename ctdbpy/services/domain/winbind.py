@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Samba's winbindd: start, stop, and a ping through the interface of its clients."""
+"""Samba's winbindd: start, stop, and a health check with `wbinfo --ping`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _READY_TIMEOUT_S: Final = 2.0
 
 
 def run(event: Event) -> None:
-    """Handle an event. Raises ServiceError with what is wrong."""
+    """Handle an event. Raises ServiceError on failure."""
     name = event.text("CTDB_SERVICE_WINBIND")
     winbindd = replace(_WINBINDD, units=(name,)) if name else _WINBINDD
     match event.name:
@@ -33,7 +33,7 @@ def run(event: Event) -> None:
         case supervisor.ENDED:
             supervisor.handle_end(event, _supervised(event, winbindd))
         case _:
-            pass  # other events do not concern it
+            pass  # other events are ignored
 
 
 def _supervised(event: Event, winbindd: Daemon) -> Supervised:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The events of 70.iscsi. They start the keeper and send it orders; it also watches addresses by itself."""
+"""The events of 70.iscsi. They start the tgtd supervisor and send it requests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from ctdbpy.config.services.iscsi_targets import Declaration, Target
 
 _UPSTREAM: Final = "CTDB_START_ISCSI_SCRIPTS"
-#: Limit for the keeper's order `load`, which may end the tgtds of changed addresses, one after the other.
+#: Timeout for the request `load`, which may stop the tgtds of changed addresses one by one.
 LOAD_LIMIT_S: Final = 20.0
 _UNKNOWN: Final = {"phase": "unknown", "standing": False}
 
@@ -59,7 +59,7 @@ def _take(event: Event) -> None:
 
 
 def _release(event: Event) -> None:
-    """End the address's tgtd. Raises ServiceError if the tgtd may still write to its LUNs."""
+    """Stop the address's tgtd. Raises ServiceError if the tgtd may still write to its LUNs."""
     address = _address(event)
     directory = _directory(event)
     note = supervisor_client.notes(directory).get(address)
@@ -70,15 +70,15 @@ def _release(event: Event) -> None:
             supervisor_client.ask(directory, f"release {address}")
         except ServiceError as error:
             event.warnings.append(str(error))
-            # Kill a keeper that does not answer, so that later addresses do not wait for it, too.
-            supervisor_client.kill(directory / "keeper", "the keeper of iSCSI")
+            # Kill a supervisor that does not answer, so that later addresses do not wait for it, too.
+            supervisor_client.kill(directory / "keeper", "the iSCSI supervisor")
     supervisor_client.kill(note, f"the tgtd of '{address}'")
 
 
 def _reallocated(event: Event) -> None:
     """Serve the targets as the file declares them now. Additions interrupt no address.
 
-    A wrong file does not make the takeover run fail. The targets declared before are then still served.
+    An invalid file does not make the takeover run fail. The targets declared before are then still served.
     """
     directory = _directory(event)
     try:
@@ -99,13 +99,13 @@ def _shutdown(event: Event) -> None:
 
 
 def _directory(event: Event) -> Path:
-    """The keeper's directory. It survives a restart of the daemon, so that tgtds left behind can be found."""
+    """The supervisor's directory. It survives a daemon restart, so that orphaned tgtds can be found."""
     return event.state / "lasting" / "iscsi"
 
 
 def _end_everything(directory: Path) -> None:
-    """End the keeper and all its tgtds, and tgtds that an earlier keeper has left."""
-    supervisor_client.kill(directory / "keeper", "the keeper of iSCSI")
+    """Kill the supervisor and all its tgtds, and tgtds that an earlier supervisor has left."""
+    supervisor_client.kill(directory / "keeper", "the iSCSI supervisor")
     for address, note in supervisor_client.notes(directory).items():
         supervisor_client.kill(note, f"the tgtd of '{address}'")
 
@@ -145,7 +145,7 @@ def _monitor(event: Event) -> None:
                 f"cannot serve LUN '{file}': there is no such file here; is its file system mounted?"
             )
     if supervisor_client.ensure(directory):
-        event.warnings.append("the keeper of iSCSI had ended, and was started again")
+        event.warnings.append("the iSCSI supervisor had exited, and was restarted")
     posts = _posts(directory, limit_s)
     for address, targets in served.by_address().items():
         post = posts.get(address, _UNKNOWN)
@@ -160,11 +160,11 @@ def _monitor(event: Event) -> None:
 
 
 def _posts(directory: Path, limit_s: float) -> dict[str, Any]:
-    """The state of each address. Kills a keeper that does not answer, because it does not watch its tgtds."""
+    """The status of each portal. Kills an unresponsive supervisor, which no longer watches its tgtds."""
     try:
         return supervisor_client.ask(directory, "status", timeout_s=limit_s)
     except ServiceError:
-        supervisor_client.kill(directory / "keeper", "the keeper of iSCSI")
+        supervisor_client.kill(directory / "keeper", "the iSCSI supervisor")
         raise
 
 
@@ -175,7 +175,7 @@ def _check_post(
         case "failed":
             raise ServiceError(post["reason"])
         case "starting" if post["failures"] > 1:
-            # The next start does not make it healthy. A keeper of the first release does not tell the reason.
+            # A tgtd that is being retried is not healthy. The first release reports no `failure`.
             raise ServiceError(
                 post.get("failure") or f"cannot serve '{address}': its tgtd failed several times in a row"
             )
@@ -194,7 +194,7 @@ def _check_post(
             health.discover(address, PORT, timeout_s=limit_s)
             if post["reason"]:
                 event.warnings.append(post["reason"])  # A new LUN could not be added yet.
-            # Keepers of earlier releases report no lockers: their tgtd has all locks.
+            # Supervisors of earlier releases report no lockers: their tgtd has all locks.
             files = (lun.file for target in targets for lun in target.luns)
             for file, pid in post.get("lockers", dict.fromkeys(files, post["pid"])).items():
                 _check_lock(address, file, pid)
@@ -210,7 +210,7 @@ def _check_lock(address: str, file: str, pid: int) -> None:
     holder = supervisor_client.holder(Path(file))
     if holder == 0 or (holder > 0 and holder != pid):
         raise ServiceError(
-            f"cannot go on serving '{address}': its tgtd (process {pid}) has lost the lock on '{file}'; "
+            f"cannot keep serving '{address}': its tgtd (process {pid}) has lost the lock on '{file}'; "
             "the file was replaced, or the cluster file system has evicted this node"
         )
 
@@ -253,7 +253,7 @@ def _load(event: Event) -> Declaration | None:
 
 
 def _declare(event: Event, declaration: Declaration) -> None:
-    """Write down the targets for the keeper and for later events. Warns about files with holes."""
+    """Save the targets for the supervisor and for later events. Warns about files with holes."""
     directory = _directory(event)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     text = declaration.to_json()

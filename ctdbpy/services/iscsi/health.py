@@ -64,11 +64,11 @@ class _Talk:
     def ask(self, opcode: int, head: bytes, place: bytes, keys: dict[str, str], tag: int = 0) -> bytes:
         """Send a request and return the header of the answer.
 
-        place: the 8 bytes where other requests have their LUN.
+        lun_field: the 8 bytes where other requests have their LUN.
         """
         data = "".join(f"{key}={value}\0" for key, value in keys.items()).encode()
         length = len(data).to_bytes(4, "big")
-        # In a login, the place of the tag holds the connection's identifier (CID). 0 is right for it.
+        # In a login, the tag field holds the connection's identifier (CID). 0 is right for it.
         numbers = struct.pack("!IIII", self._command, tag, self._command, self._status)
         self._connection.settimeout(self._left_s())
         self._connection.sendall(

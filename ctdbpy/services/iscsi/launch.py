@@ -1,18 +1,19 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Locks every backing file, however long that takes, and then becomes tgtd by exec.
+"""Locks every backing file, however long that takes, and then execs tgtd.
 
 This file is run by a bare interpreter (`python3 -I -S launch.py REQUEST`), which starts in 10 ms. REQUEST is
-JSON: note (a file of this host, locked as well, so that its lock names the running process), report (a
+JSON: note (a local lock file, whose lock identifies the running process), report (a
 descriptor), files (paths of the backing files), argv.
 
-An fcntl lock belongs to the process and survives exec, so tgtd itself then holds the locks. They end only
-when its last thread has ended, even if that thread hangs in a write. The backing files themselves are locked,
-and not separate lock files, so that another path to the same file leads to the same lock.
+An fcntl lock belongs to the process and survives exec, so tgtd itself then holds the locks. They are released
+only when its last thread has exited, even if that thread hangs in a write. The backing files themselves are
+locked, and not separate lock files, so that another path to the same file leads to the same lock.
 
 No process can give a lock to a tgtd that already runs. So for files that are added later, REQUEST has tgtd (a
-pidfd) instead of note and argv. This process, a *locker*, then holds the locks until that tgtd has ended.
+pidfd) instead of note and argv. This process, a *locker*, then holds the locks until that tgtd has exited.
 
-Lines on the report: `waiting PATH`, then `locked`. Or `failed REASON`, and the process ends with status 1.
+Lines written to `report`: `waiting PATH`, then `locked`. Or `failed REASON`, and the process exits with
+status 1.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _BLOCK_BYTES = 512
 
 
 class Refused(Exception):
-    """Why a file cannot be served."""
+    """A backing file cannot be served."""
 
 
 def main() -> None:
@@ -41,10 +42,10 @@ def main() -> None:
     try:
         if "tgtd" in request:
             _lock_all(request["files"], report)
-            # The keeper's death sends SIGTERM, and the tgtd may still write after that.
+            # The supervisor's death sends SIGTERM, and the tgtd may still write after that.
             signal.signal(signal.SIGTERM, signal.SIG_IGN)
             _say(report, "locked")
-            # Not select(): the keeper of many addresses may pass a descriptor above its limit.
+            # Not select(): the supervisor of many addresses may pass a descriptor above its limit.
             poll = select.poll()
             poll.register(request["tgtd"], select.POLLIN)
             poll.poll()
@@ -104,7 +105,7 @@ def _wait_for_lock(fd: int, path: str, report: int) -> None:
 
 
 def look(path: str, status: os.stat_result) -> None:
-    """Check that a file can be served as a disk. Raises Refused."""
+    """Check that a file can be served as a disk. Raises LaunchError."""
     if not stat.S_ISREG(status.st_mode):
         raise Refused(
             f"cannot serve '{path}': it is not a plain file, so it cannot be locked for the whole cluster; "
@@ -123,7 +124,7 @@ def _lock_note(path: str) -> None:
     try:
         fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except (BlockingIOError, PermissionError):
-        raise Refused(f"cannot lock '{path}': the tgtd before this one has not ended") from None
+        raise Refused(f"cannot lock '{path}': the previous tgtd has not exited") from None
 
 
 def _say(report: int, line: str) -> None:

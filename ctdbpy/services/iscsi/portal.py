@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""One public address with its targets: a tgtd runs as long as the address is wanted on this node."""
+"""An iSCSI portal: one public address with its targets, and the tgtd that serves them on this node."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from ctdbpy.services.iscsi import launch, stgt
 START_LIMIT_S: Final = 10.0
 ADM_LIMIT_S: Final = 5.0
 PING_PAUSE_S: Final = 0.01
-#: The first failure is followed by another start at once, each further one in a row by a longer pause.
+#: The first failure is retried at once, further consecutive ones with exponential backoff.
 RETRY_S: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 #: After a tgtd has served for this long, earlier failures do not count any more.
@@ -46,7 +46,7 @@ class Phase(enum.StrEnum):
 class Post:
     """Serves one address.
 
-    `want` switches it on and off; `run` is its task, for as long as the post exists.
+    `set_enabled` turns it on and off; `run` is its task, for as long as the portal exists.
     """
 
     def __init__(
@@ -61,14 +61,15 @@ class Post:
         self.targets = targets
         self.phase = Phase.IDLE
         self.reason = ""
-        #: Why the last tgtd ended by itself, or could not begin to serve.
+        #: Why the last tgtd exited unexpectedly, or failed to start.
         self.failure = ""
         #: By backing file of the running tgtd: the process that has it locked.
         self.lockers: dict[str, int] = {}
         #: The targets that the running tgtd has been given.
         self._configured = targets
         self._is_extended = False
-        #: Lockers are apart from the keeper's other children: they must not be ended before their tgtd.
+        #: Lockers are separate from the supervisor's other children: they must not be killed before their
+        #: tgtd.
         self._locker_children = Children()
         self._waiting_locker: Child | None = None
         self._failures = 0
@@ -89,7 +90,7 @@ class Post:
 
     @property
     def failures(self) -> int:
-        """How many tgtds in a row ended by themselves, or could not begin to serve."""
+        """How many tgtds in a row exited unexpectedly, or failed to start."""
         is_well = self.phase is Phase.SERVING and time.monotonic() - self._served_s > LONG_S
         return 0 if is_well else self._failures
 
@@ -115,7 +116,7 @@ class Post:
     def extend(self, targets: tuple[Target, ...]) -> bool:
         """Have the running tgtd serve these targets, if they only add to its own. Returns whether they do.
 
-        Its sessions and reservations stay. An addition that has failed is tried again.
+        Its sessions and reservations stay. An addition that has failed is retried.
         """
         if self.phase is not Phase.SERVING or stgt.additions(self.address, self._configured, targets) is None:
             return False
@@ -127,22 +128,22 @@ class Post:
         return True
 
     async def ended(self) -> None:
-        """Wait until this post has no tgtd."""
+        """Wait until this portal has no tgtd."""
         while self._child is not None:
             await self._change()
 
     async def run(self) -> None:
-        """Run a tgtd whenever the address is wanted. Never returns."""
+        """Run a tgtd whenever the portal is enabled. Never returns."""
         while True:
             await self._wanted.wait()
             if not self.is_wanted:
-                continue  # It was wanted for a moment only, before this task could run.
+                continue  # It was enabled for a moment only, before this task could run.
             self._is_dropped = False
             try:
                 await self._serve()
             except (ServiceError, HostError) as error:
                 if self._is_dropped:
-                    # The tgtd was killed on purpose. Log only if it did not end.
+                    # The tgtd was killed on purpose. Log only if it did not exit.
                     if isinstance(error, HostError):
                         self._log(str(error))
                 else:
@@ -156,7 +157,7 @@ class Post:
     # -- one tgtd ----------------------------------------------------------------------------------
 
     async def _serve(self) -> None:
-        """Start a tgtd and wait until it ends. Raises ServiceError or HostError in any case."""
+        """Start a tgtd and wait until it exits. Always raises ServiceError or HostError."""
         self._enter(Phase.STARTING)
         self._configured = self.targets
         files = _files(self.targets)
@@ -180,7 +181,7 @@ class Post:
                     await self._change()
             self._failures = self.failures
             raise ServiceError(
-                f"cannot serve '{self.address}' without a break: its tgtd ended{_last_words(child)}"
+                f"cannot serve '{self.address}' without interruption: its tgtd exited{_last_words(child)}"
             )
         finally:
             child.kill()
@@ -208,7 +209,7 @@ class Post:
         self._enter(Phase.SERVING)
 
     async def _lock_for(self, tgtd: Child, files: list[str]) -> bool:
-        """Start a locker for these files, and return whether it has them. The tgtd serves on meanwhile."""
+        """Start a locker for these files, and return whether it locked them. The tgtd keeps serving."""
         pidfd = os.pidfd_open(tgtd.pid)
         try:
             request = {"files": files, "tgtd": pidfd}
@@ -278,14 +279,14 @@ class Post:
         finally:
             transport.close()
         raise ServiceError(
-            f"cannot start the tgtd of '{self.address}': it ended before it had locked its files"
+            f"cannot start the tgtd of '{self.address}': it exited before it had locked its files"
         )
 
     async def _until_it_listens(self, child: Child) -> None:
         try:
             async with asyncio.timeout(START_LIMIT_S):
                 while child.is_running:
-                    # tgtd does not report when it is ready, so ask again and again.
+                    # tgtd does not report when it is ready, so poll.
                     if (await self._run(stgt.ping())) == "":
                         return
                     await asyncio.sleep(PING_PAUSE_S)
@@ -293,7 +294,9 @@ class Post:
             raise ServiceError(
                 f"cannot start the tgtd of '{self.address}': it does not listen after {START_LIMIT_S:g} s"
             ) from None
-        raise ServiceError(f"cannot start the tgtd of '{self.address}': it ended at once{_last_words(child)}")
+        raise ServiceError(
+            f"cannot start the tgtd of '{self.address}': it exited at once{_last_words(child)}"
+        )
 
     async def _tell(self, argv: list[str]) -> None:
         problem = await self._run(argv)
@@ -326,7 +329,7 @@ class Post:
         self._changed.set()
 
     async def _pause(self, limit_s: float) -> None:
-        """Wait for this time, or until the address is not wanted any more."""
+        """Wait for this time, or until the portal is disabled."""
         try:
             async with asyncio.timeout(limit_s):
                 while self.is_wanted:

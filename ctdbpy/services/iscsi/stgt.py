@@ -55,10 +55,11 @@ def configure(address: str, targets: Sequence[Target]) -> Iterator[list[str]]:
 
 
 def additions(address: str, served: Sequence[Target], wanted: Sequence[Target]) -> list[list[str]] | None:
-    """The commands that make a running tgtd serve `wanted`. None if it has to be restarted for that."""
+    """The commands that make a running tgtd serve `desired`. None if it has to be restarted for that."""
     before, after = list(configure(address, served)), list(configure(address, wanted))
     users = {target.name: target.user for target in served}
-    # A first CHAP user is no addition: it takes access away from sessions that have logged in without it.
+    # A first CHAP user does not count as an addition: it takes access away from sessions that have logged in
+    # without it.
     has_new_user = any(users.get(target.name, target.user) != target.user for target in wanted)
     if has_new_user or any(argv not in after for argv in before):
         return None

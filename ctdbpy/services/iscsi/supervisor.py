@@ -1,20 +1,20 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The keeper: the process that runs this node's tgtds, one for each address that is here and has targets.
+"""The supervisor: the process that runs one tgtd for each address on this node that has targets.
 
-The event script starts it: `python -m ctdbpy.services.iscsi.supervisor DIRECTORY SOCKET READY_FD`. It watches the
-kernel's addresses itself. When an address is removed, its tgtd ends at once, before any script runs, and also
-if no script runs because the daemon was killed. All tgtds end when the connection to the daemon closes, or
-when the keeper dies.
+The event script starts it: `python -m ctdbpy.services.iscsi.supervisor DIRECTORY SOCKET READY_FD`. It watches
+the kernel's addresses itself. When an address is removed, its tgtd is killed at once, before any script runs,
+and also if no script runs because the daemon was killed. All tgtds stop when the connection to the daemon
+closes, or when the supervisor dies.
 
-DIRECTORY holds declared.json (the targets to serve), keeper (a file that the running keeper locks), control
-(the keeper's socket), and for each address a note file that its tgtd locks.
+DIRECTORY holds declared.json (the targets to serve), `keeper` (a file that the running supervisor locks),
+`control` (the supervisor's socket), and for each address a `.note` file that its tgtd locks.
 
 The control socket takes one line, and answers with one line of JSON:
 
 load              read declared.json again. An address is interrupted only if more has changed than additions.
                   All addresses on this node are served, even those that were released.
 take ADDRESS      serve the address as soon as it is on this node, although it was released
-release ADDRESS   end the address's tgtd, and answer when it has ended. It is served again after `take` or
+release ADDRESS   stop the address's tgtd, and answer when it has exited. It is served again after `take` or
                   `load`, or when it leaves this node and comes back.
 status            every address: phase, reason, failures in a row, process, whether it is on this node, and
                   the process that locks each of its files
@@ -52,12 +52,13 @@ from ctdbpy.wire.constants import CURRENT_NODE, HEADER_SIZE, ControlFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import Connection, SockAddr
 
-#: The kernel does not report new connections, so the keeper looks for them at this interval. It looks more
-#: often for RUSH_S after an address has come or an initiator has connected: the address may soon move again.
+#: The kernel does not report new connections, so the supervisor polls at this interval. It polls faster for
+#: FAST_POLL_PERIOD_S after an address has arrived or an initiator has connected: the address may soon move
+#: again.
 CONNECTIONS_INTERVAL_S: Final = 1.0
 CONNECTIONS_INTERVAL_S_MIN: Final = 0.05
 RUSH_S: Final = 5.0
-#: Limit for the connection to the daemon. Nothing is served before.
+#: Timeout for connecting to the daemon. Nothing is served until then.
 DAEMON_LIMIT_S: Final = 10.0
 #: If the daemon leaves more than this unread, it hangs. Nothing more is sent to it; connections that it has
 #: missed are reported later.
@@ -67,7 +68,7 @@ LOG_BYTES_MAX: Final = 1 << 20
 
 
 class Keeper:
-    """Runs a post for each declared address, and tells it whether the address is on this node."""
+    """Runs a portal for each declared address, and tells it whether the address is on this node."""
 
     def __init__(self, directory: Path, daemon: socket.socket) -> None:
         self._directory = directory
@@ -87,7 +88,7 @@ class Keeper:
         self._is_failing = False
 
     async def run(self, is_ready: Callable[[], None]) -> None:
-        """Work until the daemon has gone, then end all tgtds."""
+        """Run until the daemon disconnects, then stop all tgtds."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(
             lambda _loop, context: _crash(context["message"], context.get("exception"))
@@ -104,7 +105,7 @@ class Keeper:
         server.close()
         await self._end_all()
 
-    # -- what is wanted ----------------------------------------------------------------------------
+    # -- desired state ----------------------------------------------------------------------------
 
     async def _load(self) -> None:
         async with self._loading:
@@ -134,7 +135,7 @@ class Keeper:
         self._look()
 
     def _look(self) -> None:
-        """Read which addresses are on this node, and have their posts serve them."""
+        """Read which addresses are on this node, and have their portals serve them."""
         found = (_text(each.address) for each in netlink.addresses(self._route))
         self._standing = frozenset(found)
         self._released &= self._standing
@@ -147,7 +148,7 @@ class Keeper:
             post.want(False)
         await self._children.end_all(grace_s=0.0)
 
-    # -- what scripts ask --------------------------------------------------------------------------
+    # -- control requests --------------------------------------------------------------------------
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(ConnectionError, ValueError):
@@ -175,7 +176,7 @@ class Keeper:
             case "status":
                 return {address: self._status(post) for address, post in self._posts.items()}
             case _:
-                return {"error": f"cannot do '{verb}': no such order"}
+                return {"error": f"cannot do '{verb}': unknown request"}
         return {}
 
     def _status(self, post: Post) -> dict[str, Any]:
@@ -190,7 +191,7 @@ class Keeper:
         }
 
     def _heard(self, text: str) -> None:
-        """Log a post's change of phase, and look for connections soon. Report a crash loop at once."""
+        """Log a portal's change of phase, and look for connections soon. Report a crash loop at once."""
         _log(text)
         self._news.set()
         is_failing = any(post.is_wanted and post.failures >= FAILURES_MAX for post in self._posts.values())
@@ -233,7 +234,7 @@ class Keeper:
 
 
 class _Daemon(asyncio.Protocol):
-    """The connection to the daemon. It reports initiators, and when it closes the keeper ends."""
+    """The connection to the daemon. It reports initiators, and when it closes the supervisor exits."""
 
     def __init__(self, ended: asyncio.Event) -> None:
         self._ended = ended
@@ -263,15 +264,15 @@ class _Daemon(asyncio.Protocol):
         self._send(Control.TCP_CLIENT, connection, self._reqid)
 
     def tell_closed(self, connection: Connection) -> None:
-        """Report that a connection has ended."""
+        """Report that a connection has closed."""
         # Daemons before 4.18.11 do not know the first control, and act on the second.
         self._send(Control.TCP_CLIENT_DISCONNECTED, connection)
         self._send(Control.TCP_REMOVE, connection)
 
     def tell_left(self, connection: Connection) -> None:
-        """Report that a connection has ended because its address has left.
+        """Report that a connection has closed because its address has left.
 
-        A drain then waits for it no more, but it stays listed: the address's next node has to tickle it.
+        A drain then stops waiting for it, but it stays listed: the address's next node has to tickle it.
         """
         self._send(Control.TCP_CLIENT_PASSED, connection)
 
@@ -305,7 +306,7 @@ class _Daemon(asyncio.Protocol):
                 self._refused.add(connection)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        _log("the daemon has closed the connection: all tgtds are ended")
+        _log("the daemon has closed the connection: stopping all tgtds")
         self._ended.set()
 
 
@@ -330,9 +331,9 @@ def _text(address: bytes) -> str:
 
 
 def _crash(name: str, error: BaseException | None) -> None:
-    """End the process after an unexpected error, and every tgtd with it.
+    """Exit after an unexpected error, which also kills every tgtd.
 
-    The next `monitor` starts a new keeper.
+    The next `monitor` starts a new supervisor.
     """
     _log(f"cannot go on: '{name}' failed: {error!r}")
     os._exit(1)
@@ -345,15 +346,15 @@ def _log(text: str) -> None:
 
 
 def main() -> None:
-    """Run the keeper for the directory on the command line."""
-    # Other users must not send orders, or read passwords.
+    """Run the supervisor for the directory on the command line."""
+    # Other users must not send requests, or read passwords.
     os.umask(0o077)
     directory, daemon_socket, ready = Path(sys.argv[1]), sys.argv[2], int(sys.argv[3])
     lock = os.open(directory / "keeper", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
-        sys.exit("cannot keep tgtds: another keeper runs")
+        sys.exit("cannot start: another iSCSI supervisor is running")
     try:
         client = Client(daemon_socket or DEFAULT_SOCKET, timeout_s=DAEMON_LIMIT_S)
     except CtdbpyError as error:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How scripts find the keeper, start it, send it orders, and kill processes that do not end by themselves."""
+"""Lets event scripts find, start, query and kill the tgtd supervisor, and kill its tgtds."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from ctdbpy.errors import ServiceError
 
 #: After this many failures in a row of a tgtd, `monitor` fails.
 FAILURES_MAX: Final = 3
-#: How long a keeper may take to start, and to answer.
+#: How long a supervisor may take to start, and to answer.
 START_LIMIT_S: Final = 15.0
 ANSWER_LIMIT_S: Final = 5.0
-#: Longer than the keeper itself waits for a killed tgtd.
+#: Longer than the supervisor itself waits for a killed tgtd.
 END_LIMIT_S: Final = 8.0
 _ANSWER_BYTES_MAX: Final = 1 << 20
 
@@ -49,7 +49,7 @@ def holder(path: Path) -> int:
 
 
 def declare(directory: Path, text: str) -> None:
-    """Write the targets to serve into declared.json, which the keeper reads."""
+    """Write the targets to serve into declared.json, which the supervisor reads."""
     draft = directory / "declared.json.new"
     draft.unlink(missing_ok=True)
     # The file may hold passwords.
@@ -68,7 +68,7 @@ def noted(directory: Path) -> str:
 
 
 def ensure(directory: Path) -> bool:
-    """Start the keeper unless it runs. Returns whether it was started. Raises ServiceError."""
+    """Start the supervisor unless it runs. Returns whether it was started. Raises ServiceError."""
     if holder(directory / "keeper"):
         return False
     log = directory / "log"
@@ -86,19 +86,21 @@ def ensure(directory: Path) -> bool:
             pass_fds=[writing],
             start_new_session=True,
             cwd="/",
-        ).returncode = 0  # marks it as ended: Popen would warn at exit that it still runs
+        ).returncode = 0  # marks it as exited: Popen would warn at exit that it still runs
         os.close(writing)
         if not select.select([ready], [], [], START_LIMIT_S)[0]:
-            raise ServiceError(f"cannot start the keeper of iSCSI: it is not ready after {START_LIMIT_S:g} s")
+            raise ServiceError(
+                f"cannot start the iSCSI supervisor: it is not ready after {START_LIMIT_S:g} s"
+            )
         if not ready.read():
             raise ServiceError(
-                f"cannot start the keeper of iSCSI: it ended at once; '{log}' ends {_end(log)}"
+                f"cannot start the iSCSI supervisor: it exited at once; '{log}' ends {_end(log)}"
             )
     return True
 
 
 def ask(directory: Path, order: str, *, timeout_s: float = ANSWER_LIMIT_S) -> dict[str, Any]:
-    """Send an order to the keeper and return its answer.
+    """Send a request to the supervisor and return its answer.
 
     Raises ServiceError if it fails or does not answer.
     """
@@ -111,13 +113,13 @@ def ask(directory: Path, order: str, *, timeout_s: float = ANSWER_LIMIT_S) -> di
                 line = answers.readline(_ANSWER_BYTES_MAX)
     except TimeoutError:
         raise ServiceError(
-            f"cannot ask the keeper of iSCSI: no answer to '{order}' within {timeout_s:g} s"
+            f"cannot ask the iSCSI supervisor: no answer to '{order}' within {timeout_s:g} s"
         ) from None
     except OSError as error:
-        raise ServiceError(f"cannot ask the keeper of iSCSI: {error.strerror}") from None
+        raise ServiceError(f"cannot ask the iSCSI supervisor: {error.strerror}") from None
     if not line:
         raise ServiceError(
-            f"cannot ask the keeper of iSCSI: it ended during '{order}', see '{directory / 'log'}'"
+            f"cannot ask the iSCSI supervisor: it exited during '{order}', see '{directory / 'log'}'"
         )
     answer: dict[str, Any] = json.loads(line)
     if problem := answer.get("error"):
@@ -126,16 +128,16 @@ def ask(directory: Path, order: str, *, timeout_s: float = ANSWER_LIMIT_S) -> di
 
 
 def kill(note: Path, what: str, *, limit_s: float = END_LIMIT_S) -> None:
-    """Kill the process that has a note file locked, if any.
+    """Kill the process that has locked `lock_file`, if any.
 
-    Raises ServiceError if it does not end in time.
+    Raises ServiceError if it does not exit in time.
     """
     deadline_s = time.monotonic() + limit_s
     while (pid := holder(note)) > 0:
         try:
             pidfd = os.pidfd_open(pid)
         except ProcessLookupError:
-            continue  # The process has just ended, and its lock with it.
+            continue  # The process has just exited, and its lock with it.
         try:
             # Another process may have got this id since. The lock shows whether it is still the same one.
             if holder(note) != pid:
@@ -144,8 +146,8 @@ def kill(note: Path, what: str, *, limit_s: float = END_LIMIT_S) -> None:
             left_s = max(0.0, deadline_s - time.monotonic())
             if not select.select([pidfd], [], [], left_s)[0]:
                 raise ServiceError(
-                    f"cannot end {what} (process {pid}): it hangs in the kernel, see /proc/{pid}/stack; "
-                    "until it has ended no other node can serve its LUNs"
+                    f"cannot kill {what} (process {pid}): it hangs in the kernel, see /proc/{pid}/stack; "
+                    "until it exits, no other node can serve its LUNs"
                 )
         except ProcessLookupError:
             pass
@@ -154,7 +156,7 @@ def kill(note: Path, what: str, *, limit_s: float = END_LIMIT_S) -> None:
 
 
 def notes(directory: Path) -> dict[str, Path]:
-    """The note file of each address that has or had a tgtd. A running tgtd has its note locked."""
+    """The lock file of each address that has or had a tgtd. A running tgtd has its file locked."""
     return {path.name.removesuffix(".note"): path for path in sorted(directory.glob("*.note"))}
 
 

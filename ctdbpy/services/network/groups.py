@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Groups of nodes of which one has a duty, the NAT gateway or LVS's director, and the choice of that node."""
+"""Node groups for the NAT gateway and LVS, and the choice of each group's leader (gateway or director)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ctdbpy.services.runtime import ctdb_tool
 from ctdbpy.services.runtime.ctdb_tool import NodeStatus
 from ctdbpy.services.runtime.event import Event
 
-#: The least time that the duty's address stays on its node without a `monitor` event.
+#: The minimum lifetime of the group's address. Each `monitor` event renews it.
 LIFETIME_S: Final = 60
 
 _WELL: Final = ("Unknown", "Disabled", "Unhealthy", "Inactive")
@@ -27,7 +27,7 @@ def here(nodes: Iterable[NodeStatus]) -> NodeStatus:
 
 
 def is_follower_only(event: Event, members: Iterable[Member]) -> bool:
-    """Whether this node is marked as follower-only, so that it never has the duty. Raises ServiceError."""
+    """Whether this node is marked as follower-only, so that it never leads the group. Raises ServiceError."""
     address = here(ctdb_tool.node_statuses(event)).address
     return any(not member.may_lead for member in members if member.address == address)
 
@@ -57,7 +57,7 @@ def lifetime(event: Event) -> tuple[str, ...]:
     """Arguments for `ip` that let an address expire unless each `monitor` event renews it.
 
     A node that is cut off, or whose daemon was killed, runs no `monitor` event. Its address expires, because
-    another node has the duty by then. Raises ServiceError.
+    another node leads the group by then. Raises ServiceError.
     """
     interval_s = ctdb_tool.tunable(event, "MonitorInterval")
     # Two events may be missed, and the scripts that run before this one may be slow.
@@ -66,7 +66,7 @@ def lifetime(event: Event) -> tuple[str, ...]:
 
 
 def show_status(event: Event, members: Iterable[Member]) -> None:
-    """Answer with the lines of `ctdb nodestatus` about the members."""
+    """Output the lines of `ctdb nodestatus` about the members."""
     addresses = {member.address for member in members}
     for line in ctdb_tool.said(event, "nodestatus", "all").splitlines():
         words = line.split()

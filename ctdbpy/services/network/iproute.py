@@ -37,7 +37,7 @@ def ask_ip(*arguments: str) -> list[dict[str, Any]]:
 
 
 def set_setting(name: str, value: str) -> None:
-    """Write a kernel setting below net/. Raises ServiceError."""
+    """Set a sysctl below net/. Raises ServiceError."""
     commands.run(["sysctl", "-q", "-w", f"net/{name}={value}"], timeout_s=_LIMIT_S)
 
 

@@ -33,7 +33,7 @@ _ITSELF: Final = "127.0.0.1"
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The values in script.options. interface: may be "" on a node that is never the director."""
+    """The LVS options in script.options. interface: may be "" on a node that is never the director."""
 
     nodes: Path
     address: str
@@ -41,7 +41,7 @@ class Options:
 
 
 def run(event: Event) -> None:
-    """Handle an event, or a question from the `ctdb` tool. Raises ServiceError."""
+    """Handle an event, or a query from the `ctdb` tool. Raises ServiceError."""
     if event.name in ("leader", "list", "status"):
         _answer(event)
         return
@@ -65,7 +65,7 @@ def run(event: Event) -> None:
             try:
                 _update(event, options, note)
             except ServiceError as error:
-                # Only warn: a takeover run would not be repeated for this. The next `monitor` tries again,
+                # Only warn: a takeover run would not be repeated for this. The next `monitor` retries,
                 # and reports it.
                 event.warnings.append(str(error))
                 state.forget(note)
@@ -78,7 +78,7 @@ def run(event: Event) -> None:
             try_ip("addr", "del", f"{options.address}/32", "dev", "lo")
             state.forget(note)
         case _:
-            pass  # other events do not concern it
+            pass  # other events are ignored
 
 
 def read_options(event: Event) -> Options:
@@ -113,7 +113,7 @@ def _update(event: Event, options: Options, note: Path) -> None:
         if is_director:
             ip("addr", "replace", f"{options.address}/32", "dev", "lo", *groups.lifetime(event))
         return
-    # Forget the old state first. If a step below fails, the next event sets everything up anew.
+    # Forget the old state first. If a step below fails, the next event starts from scratch.
     state.forget(note)
     was_director = isinstance(before, dict) and before.get("director") is True
     if is_director and was_director:

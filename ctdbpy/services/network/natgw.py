@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The NAT gateway: one node of a group gives the others a way out while they have no public address.
+"""The NAT gateway: one node of a group routes outgoing traffic for those without a public address.
 
 The gateway has the address CTDB_NATGW_PUBLIC_IP and hides the private network behind it (source NAT). The
-other nodes have routes through the gateway, with a high metric. What was set up here is written to a file
+other nodes have routes through the gateway, with a high metric. This host's setup is written to a file
 that survives a restart of the daemon, so that it can be removed later.
 
 Besides events this answers `leader`, `list` and `status` for `ctdb natgw`.
@@ -66,7 +66,7 @@ class Put:
 
 
 def run(event: Event) -> None:
-    """Handle an event, or a question from the `ctdb` tool. Raises ServiceError."""
+    """Handle an event, or a query from the `ctdb` tool. Raises ServiceError."""
     match event.name:
         case "leader" | "list" | "status":
             _answer(event)
@@ -84,7 +84,7 @@ def run(event: Event) -> None:
             try:
                 _update(event, read_options(event))
             except ServiceError as error:
-                # Only warn: a takeover run would not be repeated for this. The next `monitor` tries again,
+                # Only warn: a takeover run would not be repeated for this. The next `monitor` retries,
                 # and reports it.
                 event.warnings.append(str(error))
         case "monitor":
@@ -95,7 +95,7 @@ def run(event: Event) -> None:
         case "shutdown" | "removenatgw":
             _put(event, Put())
         case _:
-            pass  # other events do not concern it
+            pass  # other events are ignored
 
 
 def read_options(event: Event) -> Options:
@@ -158,7 +158,8 @@ def _put(event: Event, new: Put, lifetime: Sequence[str] = ()) -> None:
     """Set up `new`, and remove everything else that was set up before. Raises ServiceError."""
     note = state.lasting(event, "natgw.json")
     old = _remembered(note)
-    # Note old and new before anything changes. If this process is killed halfway, the next one knows of both.
+    # Save old and new setup before anything changes. If this process is killed halfway, the next one knows of
+    # both.
     state.write(note, [asdict(put) for put in {*old, new}])
     carried = {(put.address, put.interface) for put in old if put.address}
     for to, via in {route for put in old for route in put.routes} - set(new.routes):
@@ -192,7 +193,7 @@ def _announce(event: Event, new: Put) -> None:
     try:
         ctdb_tool.run(event, "gratarp", new.address.partition("/")[0], new.interface)
     except ServiceError as error:
-        # Neighbours ask for the address again by themselves, a little later.
+        # Neighbours repeat their ARP requests anyway, a little later.
         event.warnings.append(str(error))
 
 

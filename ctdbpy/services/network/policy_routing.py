@@ -36,7 +36,7 @@ _RULES_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The values in script.options. routes: by public address; an address without routes has no table."""
+    """The values in script.options. routes: by public address; one without routes has no table."""
 
     routes: dict[str, list[Route]]
     preference: int
@@ -69,7 +69,7 @@ def run(event: Event) -> None:
             _forget_all(options)
             _forget_tables(event, options)
         case _:
-            pass  # other events do not concern it
+            pass  # other events are ignored
 
 
 def read_options(event: Event) -> Options:

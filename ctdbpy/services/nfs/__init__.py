@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""NFS, by NFS-Ganesha or the kernel's server."""
+"""NFS with NFS-Ganesha or the kernel's server."""

@@ -23,7 +23,7 @@ from ctdbpy.services.storage.shares import Sharing
 FORWARDING: Final = "61.nlm-forward.script"
 _PORT: Final = 2049
 _RECORDS_LIMIT_S: Final = 3.0
-#: A grace period counts for an arriving address only while at most this part of it is over: the address's
+#: An arriving address reuses a running grace period only if at most this fraction has elapsed: the address's
 #: clients need the rest.
 _GRACE_PART: Final = 0.25
 
@@ -64,7 +64,7 @@ def run(event: Event) -> None:
         case shares.WATCH:
             shares.watch_mounts(event, _sharing(server_of(event)))
         case _:
-            pass  # other events do not concern it
+            pass  # other events are ignored
 
 
 def is_forwarding(event: Event) -> bool:
@@ -78,9 +78,9 @@ def state_of(event: Event) -> Path:
 
 
 def tell_clients(event: Event, server: Server) -> None:
-    """If addresses have moved and there is no lock node, tell clients here to claim their locks.
+    """If addresses have moved and there is no lock node, notify this node's clients to reclaim their locks.
 
-    Deferred while the file system has the locks of an address's last node.
+    Deferred while the file system still holds the locks of an address's previous node.
     """
     if is_forwarding(event):
         return
@@ -123,7 +123,7 @@ def _start(event: Event, server: Server) -> None:
 
 
 def _complaints(event: Event, server: Server) -> Iterator[str]:
-    """Faults in the configuration: options without effect, and settings that cost clients their locks."""
+    """Warnings about options without effect, and about settings that make clients lose their locks."""
     callout = foreign_callout(event)
     if callout:
         yield (
@@ -161,12 +161,12 @@ def _before_release(event: Event, server: Server) -> None:
 
 
 def _begin_grace(event: Event, server: Server) -> None:
-    """Begin a grace period before any address moves: clients can claim old locks, and get no new ones.
+    """Begin a grace period before any address moves: clients can reclaim old locks, and get no new ones.
 
     With a lock node (61.nlm-forward) this is done only if there are NFSv4 clients; a new lock node begins its
     own grace period. If the server cannot begin one, that is a warning and addresses still move, because
     otherwise they would stay on nodes that do not serve them. The kernel's server would have to be restarted
-    for a grace period, so it begins one only after addresses have come.
+    for a grace period, so it begins one only after addresses have arrived.
     """
     if server.begins_grace_at_once:
         try:
@@ -177,7 +177,7 @@ def _begin_grace(event: Event, server: Server) -> None:
                 if event.name == "startipreallocate":
                     requests.hold(event, requests.TAKEOVER, requests.PATIENCE_S - server.grace_s)
         except ServiceError as error:
-            event.warnings.append(f"{error}: other clients may get locks before their holders claim them")
+            event.warnings.append(f"{error}: other clients may get locks before their holders reclaim them")
             return
     (state_of(event) / "grace").touch()
 
@@ -210,12 +210,12 @@ def _await_4(event: Event, server: Server, name: str, clients: set[str], listed:
     """Extend the grace period until each of these clients is at another node, up to the length of a lease."""
     if clients:
         before = {client: [pnn for pnn in listed if client in listed[pnn]] for client in clients}
-        # The arrival of a client that no node lists yet cannot be told from its first record.
+        # If no node lists a client yet, its first record would look like its arrival at a new node.
         requests.hold(event, name, server.lease_s - server.grace_s, before if all(before.values()) else None)
 
 
 def _has_begun(event: Event, server: Server) -> bool:
-    """Whether this takeover run has begun a grace period, and most of it is still to come (`_GRACE_PART`)."""
+    """Whether this takeover run has begun a grace period, and most of it remains (`_GRACE_FRACTION`)."""
     try:
         return time.time() - (state_of(event) / "grace").stat().st_mtime < server.grace_s * _GRACE_PART
     except FileNotFoundError:
@@ -223,7 +223,7 @@ def _has_begun(event: Event, server: Server) -> bool:
 
 
 def _let_go(event: Event, server: Server, address: str) -> None:
-    """Release the locks of an address that leaves, for its next node.
+    """Release the locks of an address that is leaving, so that its next node can grant them.
 
     NFSv3 locks stay if there is a lock node.
     """

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Reads NFS-Ganesha's configuration, and its records of NFSv4 clients.
 
-An NFSv4 client may claim its locks only from a server that knows the client from before. NFS-Ganesha keeps a
-directory for each of its clients, named after the client. To take over clients of another server, it reads
-such directories below RecoveryRoot/WORD/RecoveryDir when it gets `5:WORD` over D-Bus.
+An NFSv4 client may reclaim its locks only from a server that knows the client from before. NFS-Ganesha keeps
+a directory for each of its clients, named after the client. To take over clients of another server, it reads
+such directories below RecoveryRoot/ADDRESS/RecoveryDir when it gets `5:ADDRESS` over D-Bus.
 
 Source: nfs-ganesha 4.3, 6.5 and 9.14, ganesha-core-config(8) and src/SAL/recovery/.
 """
@@ -20,8 +20,8 @@ from typing import Final
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.storage.shares import Share
 
-#: WORD for the clients of other nodes. New releases accept only an address, and all release the NFSv3 locks
-#: that were taken at it. So this is the IPv4 dummy address, which no host has.
+#: The ADDRESS for the clients of other nodes. New releases accept only an address, and all release the NFSv3
+#: locks that were taken at it. So this is the IPv4 dummy address, which no host has.
 WORD: Final = "192.0.0.8"
 #: A `%dir` often has a file for each export, and a server can have 65535 exports.
 _INCLUDES_MAX: Final = 100_000
@@ -30,7 +30,7 @@ _INCLUDE: Final = re.compile(r"^[ \t]*%(include|dir)[ \t]+\"?([^\s\";]+)\"?[ \t;
 _QUOTED: Final = r""""(?:\\.|[^"\\])*"|'[^']*'"""
 _VALUE: Final = rf'{_QUOTED}|[^;"}}\n]*'
 _LIST: Final = r"[^;}]*"
-#: A comment, or a text in quotes, in which '#' begins none.
+#: A comment, or a quoted string, in which '#' does not start a comment.
 _COMMENT: Final = re.compile(rf"({_QUOTED})|#.*")
 #: These FSALs serve directories of this host. With the others, such as CEPH and GLUSTER, `Path` lies inside
 #: the storage.
@@ -95,7 +95,7 @@ class GaneshaConfiguration:
 
     @property
     def recovers(self) -> bool:
-        """Whether it can take over NFSv4 clients of other servers from the directories of `offer`."""
+        """Whether it can take over NFSv4 clients of other servers (`write_takeover_clients`)."""
         return self.speaks_4 and self._backend == "fs" and not self.is_on("RecoveryBackendIPBased")
 
     def is_on(self, name: str) -> bool:
@@ -103,7 +103,7 @@ class GaneshaConfiguration:
         return self.value(name).lower() in ("true", "yes", "on")
 
     def complaints(self) -> list[str]:
-        """Settings that make clients lose their locks when an address moves, each with its repair."""
+        """Settings that make clients lose their locks when an address moves, each with its fix."""
         found = self._complaints_4() if self.speaks_4 else []
         if self.is_on("Graceless"):
             found.append("clients cannot reclaim their locks without a grace period: set 'Graceless = false'")
@@ -129,7 +129,7 @@ class GaneshaConfiguration:
 
     @property
     def records(self) -> Path:
-        """The directory with its own clients.
+        """The directory in which the server records its own clients.
 
         If it knows of other servers, there is one more level, for each server.
         """
@@ -260,7 +260,7 @@ def _unquoted(text: str) -> str:
 
 
 def _from_hexadecimal(text: str) -> str:
-    """Decode a hexadecimal name. NFS-Ganesha writes names with a slash like that, as those of NFSv4.0."""
+    """Decode a hexadecimal name. NFS-Ganesha writes names with a slash in hex, such as NFSv4.0's."""
     try:
         return bytes.fromhex(text[2:]).replace(b"\0", b"").decode(errors="replace")
     except ValueError:

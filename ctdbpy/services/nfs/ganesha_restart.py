@@ -40,9 +40,9 @@ def supervised(event: Event, server: Ganesha, sharing: Sharing) -> Supervised:
 
 
 def begin_reclaim(event: Event, hosted: Path) -> None:
-    """Have all nodes run `startipreallocate` for a grace period, and then `ipreallocated` to tell clients.
+    """Have all nodes run `startipreallocate` for a grace period, and then `ipreallocated` for SM_NOTIFY.
 
-    hosted: the file of the addresses whose clients have been told. Raises ClientError.
+    hosted_file: lists the addresses whose clients have been notified. Raises ClientError.
     """
     from ctdbpy.client.connection import Connection
     from ctdbpy.wire.constants import BROADCAST_CONNECTED

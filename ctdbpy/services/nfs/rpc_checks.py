@@ -132,14 +132,14 @@ def run(
             state.write(directory / _STATISTICS, statistics)
         except CheckError as error:
             event.troubles.append(str(error))
-            # Failures that cannot be counted would never be enough.
+            # Failures that cannot be counted would never reach the threshold.
             complaint = complaint or next((r.reason for r in results if r.reason and not r.is_busy), "")
     if complaint:
         raise ServiceError(complaint)
 
 
 def forget(directory: Path) -> None:
-    """Set all counts of failures back to 0."""
+    """Reset all failure counters."""
     state.forget(directory / _FAILURES)
     state.forget(directory / _STATISTICS)
 
@@ -161,7 +161,7 @@ class _Result:
 
 
 def _is_offered(check: Check, offer: Offer) -> bool:
-    """False for helpers of NFSv3 that this server does without. An administrator's command always runs."""
+    """False for helpers of NFSv3 that this server does not use. An administrator's command always runs."""
     if check.command("check") or check.program in ("nfs", "rquotad"):
         return True
     return 3 in offer.versions and (offer.has_lock_manager or check.program not in ("nlockmgr", "status"))
@@ -182,7 +182,7 @@ def _look(event: Event, check: Check, offer: Offer, before: dict[str, Any]) -> _
 
 
 def _ask(event: Event, check: Check, offer: Offer) -> None:
-    """Call procedure 0 of each wanted version over each wanted transport. Raises ServiceError."""
+    """Call procedure 0 of each configured version over each configured transport. Raises ServiceError."""
     service = _PROGRAMS[check.program]
     versions = (check.versions if check.program != "portmapper" else ()) or (service.version,)
     if check.program == "nfs":

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Sentinel locks: they show when a cluster file system has released the locks of another node.
 
-A node that gives out NFSv3 locks also locks one byte of a file in the export, in the same session of the file
+A node that grants NFSv3 locks also locks one byte of a file in the export, in the same session of the file
 system. The file system releases all locks of a session together. So clients can reclaim their locks as soon
 as the node's successor gets that byte.
 """
@@ -31,7 +31,7 @@ class MountSentinel:
     _file: int | None = field(default=None, compare=False)
 
     def acquire(self) -> bool:
-        """Lock the byte, or return False if another node has it. Idempotent. Raises OSError; may hang."""
+        """Lock the byte, or return False if another node holds it. Idempotent. Raises OSError; may hang."""
         # Users may write to the directory, so the name may be a link or a FIFO.
         file = os.open(f"{self.path}/{NAME}", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
         try:
@@ -68,7 +68,7 @@ class ServerSentinel:
     client: nfs3.Client
 
     def acquire(self) -> bool:
-        """Lock the byte, or return False if another node has it. Idempotent. Raises ServiceError, OSError."""
+        """Lock the byte, or return False if it is held. Idempotent. Raises ServiceError, OSError."""
         lock = self._lock()
         status = self.client.lock(lock, is_reclaim=True)
         if status is nfs3.LockStatus.GRACE:

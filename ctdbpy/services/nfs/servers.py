@@ -40,8 +40,8 @@ _COMMAND_LIMIT_S: Final = 10.0
 _DBUS_LIMIT_S: Final = 3.0
 _RPC_LIMIT_S: Final = 2.0
 _BUS_NAME: Final = "org.ganesha.nfsd"
-#: NFS-Ganesha's numbers for the reason of a grace period. _LET_GO comes with a part of a client's name, or
-#: in new releases with an address. _TAKE_OVER comes with an address.
+#: NFS-Ganesha's grace event codes. _RELEASE_IP takes a part of a client's name, or
+#: in new releases an address. _TAKE_IP takes an address.
 _JUST_GRACE: Final = 0
 _LET_GO: Final = 2
 _TAKE_OVER: Final = 5
@@ -66,7 +66,7 @@ _RQUOTAD: Final = Daemon(("quotarpc", "rpc-rquotad"), ("rpc.rquotad",), "rpc.rqu
 class Offer:
     """What a server is configured to serve, and where. address: empty for all addresses.
 
-    has_remote_storage: it may wait for storage that no directory of this host shows.
+    has_remote_storage: it may wait for storage that is not mounted on this host.
     """
 
     versions: tuple[int, ...] = (3, 4)
@@ -78,7 +78,7 @@ class Offer:
 
 
 def server_of(event: Event) -> Server:
-    """The server that the options name. Raises ServiceError."""
+    """The server that the options select. Raises ServiceError."""
     kind = event.text("CTDB_NFS_SERVER")
     if not kind:
         # Configurations made for upstream's scripts choose the server by the name of its callout.
@@ -115,7 +115,7 @@ class Server(ABC):
         self._restarted: set[str] = set()
         self._statd = Daemon(("rpc-statd", "nfs-statd"), tuple(command), "rpc.statd")
 
-    # -- life --------------------------------------------------------------------------------
+    # -- lifecycle---------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start the server and its helpers. Raises ServiceError."""
@@ -148,7 +148,7 @@ class Server(ABC):
         if part == "portmapper":
             service_control.restart(self.event, _RPCBIND)
         elif part == "status":
-            # Its lists stay, so it goes on watching the same clients.
+            # Its lists stay, so it keeps monitoring the same clients.
             service_control.restart(self.event, self._statd)
         elif part == "rquotad":
             service_control.restart(self.event, _RQUOTAD)
@@ -165,7 +165,7 @@ class Server(ABC):
             self.start_nfs()
 
     def watched(self, files: Iterable[str] | None = None) -> dict[str, float]:
-        """The clients that the status monitor watches because they hold locks here: name -> time since when.
+        """The clients that rpc.statd monitors because they hold locks here: name -> time since when.
 
         files: the names of the status monitor's files to read, or None for all.
         """
@@ -212,15 +212,15 @@ class Server(ABC):
 
     @property
     def releases_by_address(self) -> bool:
-        """Whether `let_go_4` also releases the NFSv3 locks that were taken at the address."""
+        """Whether `release_v4_clients` also releases the NFSv3 locks that were taken at the address."""
         return False
 
     @abstractmethod
     def welcome_back(self, address: str) -> None:
-        """Let clients reach the server at an address that comes, even if it left this node a moment ago."""
+        """Let clients reach the server at an arriving address, even if it left this node a moment ago."""
 
     def complaints(self) -> list[str]:
-        """The faults in its configuration that cost clients their locks, each with its repair."""
+        """The settings that make clients lose their locks, each with its fix."""
         return []
 
     @property
@@ -271,12 +271,12 @@ class Server(ABC):
         """Restart the timer of a running grace period, if that costs no locks."""
 
     def recover(self, clients: set[str]) -> None:
-        """Begin a grace period in which these NFSv4 clients may claim locks that other nodes gave them."""
+        """Begin a grace period in which these NFSv4 clients may reclaim locks that other nodes gave them."""
         self.begin_grace("")
 
     @abstractmethod
     def begin_grace(self, address: str) -> None:
-        """Begin a grace period, or extend the current one. address: the one that came, for the log."""
+        """Begin a grace period, or extend the current one. address: the arriving one, for the log."""
 
     @abstractmethod
     def check_grace(self) -> None:
@@ -284,11 +284,11 @@ class Server(ABC):
 
     @abstractmethod
     def drop_locks(self, clients: list[str]) -> None:
-        """Release all NLM locks of these clients: from now on another server gives out these locks."""
+        """Release all NLM locks of these clients: from now on another server grants these locks."""
 
     @abstractmethod
     def life(self) -> str:
-        """A text that changes with each start of the server, which loses its locks.
+        """An identifier that changes with each start of the server, which loses its locks.
 
         Empty if it does not run.
         """
@@ -313,7 +313,7 @@ class Ganesha(Server):
         log = event.text("CTDB_GANESHA_LOG", "/var/log/ganesha/ganesha.log")
         pid_file = Path("/run/ganesha.pid")
         # NFS-Ganesha's default epoch is the second of its start. Two nodes that start in the same second
-        # would have the same epoch, and each would take the other's clients for its own.
+        # would have the same epoch, and each would mistake the other's clients for its own.
         epoch = str(random.randrange(1, 1 << 31))
         command = ("ganesha.nfsd", "-f", str(self._config), "-L", log, "-p", str(pid_file), "-E", epoch)
         self._daemon = Daemon(("nfs-ganesha", "ganesha"), command, "ganesha.nfsd", pid_file)
@@ -402,7 +402,7 @@ class Ganesha(Server):
         if not names:
             return set()
         port_block.shut(address, port)
-        # For many clients one call releases the locks of all clients. Those of other addresses then claim
+        # For many clients one call releases the locks of all clients. Those of other addresses then reclaim
         # their locks here again.
         is_all = len(names) > _ONE_BY_ONE_MAX
         if self.releases_by_address:
@@ -446,7 +446,7 @@ class Ganesha(Server):
         # Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
         if configuration.value("Enable_UDP").lower() not in _OFF and self._release == 6:
             found.append(
-                "NFS-Ganesha 6 answers one UDP call, then keeps a processor busy; 'mount' for NFSv3 "
+                "NFS-Ganesha 6 answers one UDP call, then keeps a CPU busy; 'mount' for NFSv3 "
                 "makes such a call: set 'Enable_UDP = false' in the block NFS_CORE_PARAM on all nodes"
             )
         return found
@@ -581,7 +581,7 @@ class Kernel(Server):
         if age_s > _LOCKD_RENEW_S and not shares.is_stopped(self.event, "nfs"):
             self.stop_nfs()
             self._start_threads()
-            self._life_file().touch()  # `life` stays the same, because the server had no locks to lose.
+            self._life_file().touch()  # Same incarnation: the server had no locks to lose.
 
     def extend_grace(self) -> None:
         """Does nothing: a restart would drop the locks that clients have reclaimed."""
@@ -603,7 +603,7 @@ class Kernel(Server):
         return set()
 
     def welcome_back(self, address: str) -> None:
-        """Does nothing: `let_go_4` has not kept clients away."""
+        """Does nothing: `release_v4_clients` blocks no port."""
 
     def drop_locks(self, clients: list[str]) -> None:
         self.begin_grace("")
@@ -635,7 +635,7 @@ class Kernel(Server):
         return Offer(versions) if versions else Offer()
 
     def _note_life(self) -> None:
-        """Note when the server was started, because the kernel does not tell."""
+        """Record when the server was started, because the kernel does not expose that."""
         boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
         start = Path("/proc/uptime").read_text(encoding="ascii").split()[0]
         self._life_file().write_text(f"{boot} {start}", encoding="ascii")

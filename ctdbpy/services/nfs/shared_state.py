@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the NFS services of all nodes share: which node is the lock node, and which clients hold locks.
+"""The NFS state that all nodes share: which node is the lock node, and which clients hold locks.
 
 It is in a persistent database, so every node has a copy on its own disk, which survives the loss of any node.
 
@@ -37,9 +37,10 @@ _VERSION_4: Final = b"version-4@"
 #: Message to all nodes when a node claims to be the lock node, or declines. From the range reserved for NFS.
 _SRVID: Final = 0xEE00_0000_0000_0001
 _CLAIMED: Final = b"claimed"
-#: Longer than any grace period: a client that has not claimed its locks by then has none.
+#: Longer than any grace period: a client that has not reclaimed its locks by then has none.
 FORGET_S: Final = 600
-#: More clients are not recorded. Each has a record on every node's disk, and a notice after a failover.
+#: The limit of recorded clients. Each costs a record on every node's disk, and a notification after a
+#: failover.
 HOLDERS_MAX: Final = 10_000
 _NODE_IS_WELL: Final = NodeFlag(0)
 
@@ -161,7 +162,7 @@ class Records:
         self._connection.listen(_SRVID)
 
     def wait(self, timeout_s: float) -> int | None:
-        """Wait until a node claims or declines, or until time is up.
+        """Wait until a node claims or declines, or until the timeout.
 
         Returns the pnn of a node that declined.
         """
@@ -182,7 +183,7 @@ class Records:
         return found
 
     def noted(self, holder: Holder) -> int | None:
-        """The epoch in which this client was recorded at this place; None if it was not."""
+        """The epoch in which this client was recorded for this server; None if it was not."""
         value = self._fetch(holder.key)
         return int(value) if value.isdigit() else None
 
@@ -193,7 +194,7 @@ class Records:
             if recorded + len(holders) > HOLDERS_MAX:
                 raise ClientError(
                     f"cannot record more NFS clients: {recorded} hold locks already, at most {HOLDERS_MAX} "
-                    "can; clients without a record are not told when their locks are lost"
+                    "can; clients without a record are not notified when their locks are lost"
                 )
         with Transaction(self._connection, self._database, limit_s=self._limit_s) as transaction:
             for holder in holders:
@@ -223,10 +224,10 @@ class Records:
             value = json.dumps(sorted(clients)).encode()
             transaction.store(_VERSION_4 + b"%d" % pnn, value)
 
-    # -- life --------------------------------------------------------------------------------
+    # -- lifecycle---------------------------------------------------------------------------
 
     def fileno(self) -> int:
-        """A descriptor that becomes readable when the daemon ends. Nothing else arrives unasked."""
+        """A descriptor that becomes readable when the daemon exits. Nothing else arrives unasked."""
         return self._connection.fileno()
 
     # -- private -----------------------------------------------------------------------------

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the event handlers of all services use."""
+"""Building blocks for the event handlers of all services."""

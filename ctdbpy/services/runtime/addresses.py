@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Which public addresses this node has now, and which processes listen on them, from files of the kernel.
+"""Reads from /proc which public addresses this node hosts, and which processes listen on them.
 
-The kernel is asked and not the daemon, because checks need what clients meet at this moment. It takes a
+Health checks need the state that clients see now, so this asks the kernel and not the daemon. That takes a
 millisecond, and works the same under Samba's daemon.
 """
 
@@ -23,14 +23,14 @@ _NET: Final = Path("/proc/net")
 
 
 def public(event: Event) -> list[str]:
-    """The public addresses that this node may have, in the order of the file. Raises ServiceError."""
+    """The public addresses that this node may host, in the order of the file. Raises ServiceError."""
     if configured.has_cluster_file(event):
         return [each.address for each in configured.public_addresses(event)]
     try:
         text = (event.base / "public_addresses").read_text(encoding="utf-8-sig", errors="replace")
     except FileNotFoundError:
         return []
-    # Comments are left out, and wrong lines, which the daemon has reported.
+    # Skip comments and invalid lines. The daemon has already reported the invalid ones.
     found = (parse_address(line.strip().partition("/")[0]) for line in text.splitlines())
     return [address for address in found if address is not None]
 
@@ -64,7 +64,7 @@ def listeners(port: int, net: Path = _NET) -> list[str]:
 
 
 def is_listener(pid: int, net: Path = _NET) -> bool:
-    """Whether a process listens on a TCP port. False if it has ended."""
+    """Whether a process listens on a TCP port. False if it has exited."""
     listening = set()
     for name in ("tcp", "tcp6"):
         # sl local_address rem_address st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode
@@ -85,7 +85,7 @@ def _target(link: str) -> str:
 
 
 def _text(words: str) -> str:
-    """Decode an address of these files: each group of 4 bytes is in the machine's byte order."""
+    """Decode an address in /proc/net/tcp: each group of 4 bytes is in the machine's byte order."""
     raw = b"".join(int(words[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(words), 8))
     return str(ipaddress.ip_address(raw))
 

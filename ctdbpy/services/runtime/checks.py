@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The rule of all health checks: a check fails only for the service's fault.
+"""Error handling for health checks: a check fails only if the service itself is at fault.
 
-    the service is at fault       ServiceError   the event fails, and the node is unhealthy
-    the check itself is at fault  `checking`     a trouble: `ctdbctl status` shows it, the other checks go on
-    there is no answer yet        `waiting`      the check waits until the daemon ends the event
+    the service is at fault       ServiceError             the event fails; the node is unhealthy
+    the check itself is at fault  `tolerate_check_errors`  `ctdbctl status` warns; other checks continue
+    there is no answer yet        `report_long_wait`       the check waits until the event times out
 
 The daemon counts such timeouts, and only MonitorTimeoutCount of them in a row make the node unhealthy. So a
 cluster file system that stalls for a minute moves no address.
@@ -22,14 +22,14 @@ from typing import Final
 from ctdbpy.errors import CheckError, CtdbpyError
 from ctdbpy.services.runtime.event import Event
 
-#: Seconds after which a check says what it waits for. All scripts of an event together have 30 s.
+#: Seconds after which a check reports what it is waiting for. All scripts of an event together have 30 s.
 PATIENCE_S: Final = 10
 _WATCH_INTERVAL_S: Final = 1.0
 
 
 @contextmanager
 def checking(event: Event) -> Iterator[None]:
-    """Run one check. An error of the check itself becomes a trouble, and the code after the block runs."""
+    """Run one check. If the check itself has an error, record a status warning and continue."""
     try:
         yield
     except CheckError as error:
@@ -51,7 +51,8 @@ def waiting(
     """Let the block wait without a timeout. Only for the main thread.
 
     After `after_s` this prints what the block waits for, which the daemon quotes if the event times out. From
-    then on it calls `watch` each second, which ends the wait by raising ServiceError if the service is dead.
+    then on it calls `check_alive` each second, which ends the wait by raising ServiceError if the service is
+    dead.
     """
     is_reported = False
 
@@ -74,9 +75,9 @@ def waiting(
 
 @contextmanager
 def locked(path: Path, *, waits: bool = True) -> Iterator[int]:
-    """Lock a file for the block, and return its descriptor. Raises BlockingIOError unless it `waits`.
+    """Lock a file for the block, and return its descriptor. Raises BlockingIOError unless `blocking`.
 
-    A process that hangs in a file system survives SIGKILL, and keeps the lock. Its successors wait here,
+    A process that hangs in a file system survives SIGKILL, and keeps the lock. Later checks wait here,
     where they can be killed, so hanging processes do not pile up.
     """
     file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Run commands for event scripts. A timeout holds even if the command cannot be killed."""
+"""Run commands for event scripts. Timeouts apply even if the command cannot be killed."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
 
-#: How long to wait for a killed command. One that waits for a hung file system does not end at all.
+#: How long to wait for a killed command. One that waits for a hung file system never exits.
 _KILL_LIMIT_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """The result of a command. status: as in subprocess. output, complaints: its stdout and stderr."""
+    """The result of a command. status: as in subprocess. output: its stdout."""
 
     status: int
     output: str
@@ -39,7 +39,7 @@ def run(
     environ: Mapping[str, str] | None = None,
     title: str = "",
 ) -> Finished:
-    """Run a command until it ends. `environ` is added to the script's own environment.
+    """Run a command to completion. `environ` is added to the script's own environment.
 
     title: How errors name the command, if not by `argv`.
 
@@ -48,7 +48,7 @@ def run(
     killed, and left behind if it does not die), or, with `check`, if it fails.
     """
     title = title or " ".join(argv)
-    # Files instead of pipes: a pipe ends only when the last process that has it open has ended.
+    # Files instead of pipes: a pipe reaches EOF only when the last process that has it open has exited.
     given, output, complaints = (os.memfd_create(name) for name in ("given", "output", "complaints"))
     try:
         os.pwrite(given, input.encode(), 0)
@@ -65,7 +65,7 @@ def run(
         try:
             status = process.wait(timeout_s)
         except subprocess.TimeoutExpired:
-            raise ServiceError(f"cannot wait for '{title}': no end within {timeout_s:g} s") from None
+            raise ServiceError(f"cannot wait for '{title}': timed out after {timeout_s:g} s") from None
         finally:
             if process.returncode is None:
                 _kill(process)
@@ -81,7 +81,7 @@ def run(
 
 
 def leave_running(argv: Sequence[str], *, pass_fds: Sequence[int] = ()) -> int:
-    """Start a command that goes on after the event, and return its pid. It has to limit its time itself."""
+    """Start a command that outlives the event, and return its pid. No timeout applies to it."""
     try:
         process = subprocess.Popen(
             argv,
@@ -94,7 +94,7 @@ def leave_running(argv: Sequence[str], *, pass_fds: Sequence[int] = ()) -> int:
         )
     except OSError as error:
         raise CheckError(f"cannot run '{argv[0]}': {error.strerror}") from None
-    process.returncode = 0  # marks it as ended: Popen would warn at exit that it still runs
+    process.returncode = 0  # marks it as exited: Popen would warn at exit that it still runs
     return process.pid
 
 
@@ -103,7 +103,7 @@ def _kill(process: subprocess.Popen[bytes]) -> None:
     try:
         process.wait(_KILL_LIMIT_S)
     except subprocess.TimeoutExpired:
-        process.returncode = -9  # marks it as ended: it ends when the file system answers again
+        process.returncode = -9  # marks it as exited: it exits when the file system answers again
 
 
 def _text(file: int) -> str:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""TCP connections to this node's addresses: ends them, and reports them to the daemon for tickles.
+"""TCP connections to this node's addresses: kills them, and reports them to the daemon for tickles.
 
 The daemon tells the other nodes about each reported connection. The node that takes the address over then
 sends the client a tickle, which makes it reconnect at once. smbd reports its own connections. Those of other
@@ -22,7 +22,7 @@ from ctdbpy.wire.controls import Control
 
 
 def kill(address: str) -> None:
-    """End all connections to an address of this host, at both ends. Raises ServiceError."""
+    """Reset all connections to an address of this host, at both ends. Raises ServiceError."""
     diag = Netlink(connections.FAMILY)
     try:
         sockets = connections.list_sockets(diag, [_raw(address)])
@@ -45,7 +45,7 @@ def kill(address: str) -> None:
 
 
 def update_tickles(event: Event, port: int = 0) -> None:
-    """Make the daemon's list match the present connections to this node's public addresses.
+    """Make the daemon's list match the current connections to this node's public addresses.
 
     port: only connections to this port; 0 for all ports. Raises ServiceError.
     """
@@ -57,7 +57,7 @@ def update_tickles(event: Event, port: int = 0) -> None:
             known = set()
             for address in hosted:
                 known.update(daemon.ask(Control.GET_TCP_TICKLE_LIST, SockAddr(address, port)).connections)
-            # In this order: a connection that smbd reports meanwhile must not count as one that has ended.
+            # List sockets last, or a connection that smbd reports meanwhile would look closed.
             there = _established(hosted, port)
             for connection in there - known:
                 daemon.ask(Control.TCP_ADD_DELAYED_UPDATE, connection)

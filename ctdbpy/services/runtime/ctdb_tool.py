@@ -14,13 +14,13 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import Event
 
-#: Less than an event may take, so that the error text names the command that got no answer.
+#: Shorter than the event's timeout, so that the error text names the command that got no answer.
 _LIMIT_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """A node as the daemon sees it. address: its private one. flags: the tool's names of what is wrong."""
+    """A node as the daemon sees it. address: its private address. flags: as the tool names them."""
 
     pnn: int
     address: str

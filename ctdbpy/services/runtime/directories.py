@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Looks at directories in a child process, so that a hung file system blocks the child and not the event.
+"""Probes directories in a child process, so that a hung file system blocks the child and not the event.
 
 Such a child cannot be killed while the file system hangs. It keeps a file locked, and no other child is
-started until it has ended.
+started until it has exited.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.runtime import checks
 
 _LOCK: Final = "directory-check"
-#: With a timeout, this is how long a killed child of an earlier event may take to end.
+#: With a timeout, this is how long a killed child of an earlier event may take to exit.
 _END_LIMIT_S: Final = 0.5
 _PAUSE_S: Final = 0.05
 
@@ -29,7 +29,7 @@ _PAUSE_S: Final = 0.05
 def check(what: str, directories: Sequence[str], *, timeout_s: float | None, state: Path) -> None:
     """Check each directory. Raises ServiceError about the first that is missing or does not answer.
 
-    what: what they are, for the error text ("the iSCSI directory"). state: as for `look`.
+    what: what they are, for the error text ("the iSCSI directory"). state: as for `probe_in_child`.
     """
     try:
         found = look(directories, reach, state=state, timeout_s=timeout_s)
@@ -49,7 +49,7 @@ def reach(directory: str) -> None:
 def look(
     directories: Sequence[str], probe: Callable[[str], Any], *, state: Path, timeout_s: float | None = None
 ) -> list[Any]:
-    """Call `probe` with each directory in a child. Returns its results, by way of JSON, or its OSErrors.
+    """Call `probe` with each directory in a child. Returns its results, passed as JSON, or its OSErrors.
 
     state: the service's own directory, for the child's lock. Raises TimeoutError only with `timeout_s`, and
     CheckError if the child dies.
@@ -69,7 +69,7 @@ def look(
 
 
 def pending(state: Path) -> str:
-    """The directory at which the latest child looks, or hangs."""
+    """The directory that the latest child is probing, or hangs on."""
     try:
         return os.fsdecode((state / _LOCK).read_bytes().partition(b"\0")[0])
     except OSError:
@@ -95,13 +95,13 @@ def _ask_child(
                 break
             said += more
     except BaseException:
-        # If the child hangs, it ends when the file system answers, and init collects it.
+        # If the child hangs, it exits when the file system answers, and init reaps it.
         os.kill(child, signal.SIGKILL)
         raise
     finally:
         os.close(read)
     if os.waitpid(child, 0)[1] != 0:
-        raise CheckError("cannot check directories: the process that looked at them has failed or was killed")
+        raise CheckError("cannot check directories: the process that probed them has failed or was killed")
     return [OSError(number, os.strerror(number)) if number else found for number, found in json.loads(said)]
 
 

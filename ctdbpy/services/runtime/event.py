@@ -42,9 +42,9 @@ class Event:
     name: such as "monitor". arguments: those that upstream passes with this event. base: /etc/ctdb.
     state: the services' own directory. `00.ctdb` empties it when the daemon starts, except `lasting`.
     warnings: lines for the log that do not make the event fail.
-    troubles: the same, and after a `monitor` event `ctdbctl status` shows them.
-    answers: output for other callers than the daemon, such as the `ctdb` tool.
-    announce: prints a line at once, because the event may be killed before its end.
+    status_warnings: like `warnings`, but `ctdbctl status` also shows those of a `monitor` event.
+    output: lines for callers other than the daemon, such as the `ctdb` tool.
+    print_now: prints a line at once, because the event may be killed before it finishes.
     """
 
     name: str
@@ -74,14 +74,14 @@ class Event:
         directory.mkdir(parents=True, exist_ok=True)
         return directory
 
-    # -- options: a wrong value gives one line that names the option ------------------------------------
+    # -- options: an invalid value gives one line that names the option ------------------------------------
 
     def text(self, option: str, default: str = "") -> str:
         """An option's value; one that is empty counts as not set."""
         return self.environ.get(option, "") or default
 
     def words(self, option: str, default: str = "") -> tuple[str, ...]:
-        """An option's value, split at blanks."""
+        """An option's value, split at whitespace."""
         return tuple(self.text(option, default).split())
 
     def flag(self, option: str, *, default: bool) -> bool:
@@ -95,7 +95,7 @@ class Event:
             raise self.misuse(option, "it must be 'yes' or 'no'") from None
 
     def number(self, option: str, default: int, *, least: int = 0, most: int | None = None) -> int:
-        """An option that is a whole number from `least` to `most`. Raises ServiceError."""
+        """An option that is an integer from `minimum` to `maximum`. Raises ServiceError."""
         value = self.text(option)
         if not value:
             return default
@@ -109,6 +109,6 @@ class Event:
         return number
 
     def misuse(self, option: str, rule: str) -> CheckError:
-        """The error about a wrong value of an option."""
+        """The error for an invalid option value."""
         value = self.environ.get(option, "")
         return CheckError(f"cannot use {option}='{value}' of '{self.base}/script.options': {rule}")

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Waits until a service's main process ends, and then becomes the service's event script by exec.
+"""Waits until a service's main process exits, and then execs the service's event script.
 
 A bare interpreter runs this file, because it waits for months and should be small:
-`python3 -I -S exit_watch.py PIDFD SOCKET NOTE SCRIPT EVENT`. It ends with the daemon that listens at SOCKET.
-The script gets the options of its last `monitor` event from NOTE, which supervisor.py writes.
+`python3 -I -S exit_watch.py PIDFD SOCKET STATE SCRIPT EVENT`. It exits with the daemon that listens at
+SOCKET. The script gets the options of its last `monitor` event from the file STATE, which supervisor.py
+writes.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from contextlib import suppress
 
 
 def main() -> None:
-    """Wait, and run the script. Raises OSError if the daemon or the note is gone, or the script disabled."""
+    """Wait, and run the script. Raises OSError if daemon or state file is gone, or the script is disabled."""
     pidfd, daemon_socket, note, *argv = sys.argv[1:]
     os.chdir("/")
     with socket.socket(socket.AF_UNIX) as daemon:

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Keeps clients away from a service while their address leaves this node.
+"""Blocks a service's port while a public address moves away from this node.
 
 Event scripts run before the address is removed. A client whose state was released here would reconnect at
 once and create new state here, which the next node cannot take over. So packets to the service at this
-address are dropped. Clients send them again, and reach the next node. The rule expires by itself.
+address are dropped. Clients retransmit them, and reach the next node. The rule expires by itself.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ def reopen(address: str, port: int) -> None:
 
 
 def _renewed(address: str, port: int) -> list[str]:
-    """Commands that put an element into the set with its full time.
+    """Commands that put an element into the set with a fresh timeout.
 
-    Adding an element that exists does not renew its time, and deleting a missing one fails. So it is added,
-    deleted and added again.
+    Adding an element that exists does not renew its timeout, and deleting a missing one fails. So it is
+    added, deleted and added again.
     """
     element = f"element {_TABLE} {'shut6' if ':' in address else 'shut'} {{ {address} . {port} }}"
     return [f"add {element}", f"delete {element}", f"add {element}"]
@@ -54,4 +54,4 @@ def _nft(lines: list[str]) -> None:
     try:
         commands.run(["nft", "-f", "-"], timeout_s=_LIMIT_S, input="\n".join(lines) + "\n")
     except ServiceError as error:
-        raise ServiceError(f"cannot keep clients away from an address that leaves: {error}") from None
+        raise ServiceError(f"cannot block the port of an address that is moving: {error}") from None

@@ -37,7 +37,7 @@ _END_LIMIT_S: Final = 10.0
 _KILL_LIMIT_S: Final = 3.0
 _TURN_LIMIT_S: Final = 2.0
 _SHOW_LIMIT_S: Final = 3.0
-#: How long systemd may take to notice that a process has ended.
+#: How long systemd may take to notice that a process has exited.
 _REAP_LIMIT_S: Final = 2.0
 
 
@@ -75,7 +75,7 @@ def stop(event: Event, daemon: Daemon) -> None:
     if is_systemd(event):
         _stop_unit(daemon)
         return
-    # Does not wait for `_turn`: a start that hangs must not delay the stop.
+    # Does not wait for `_start_lock`: a start that hangs must not delay the stop.
     _stop(daemon)
 
 
@@ -92,7 +92,7 @@ def restart(event: Event, daemon: Daemon) -> None:
 
 
 def reload(event: Event, daemon: Daemon) -> None:
-    """Make the daemon read its configuration again. Raises ServiceError, also if it does not run."""
+    """Make the daemon read its configuration again. Raises ServiceError, even if it does not run."""
     if is_systemd(event):
         _systemctl("reload", daemon)
         return
@@ -113,9 +113,9 @@ def is_running(event: Event, daemon: Daemon) -> bool:
 
 
 def check_not_stopped(daemon: Daemon) -> None:
-    """Raise ServiceError if a signal has stopped the daemon: then it is of no use to wait for its answer."""
+    """Raise ServiceError if a signal has stopped the daemon: waiting for its answer would be pointless."""
     pid = main_process(daemon)
-    with suppress(OSError):  # It has ended meanwhile.
+    with suppress(OSError):  # It has exited meanwhile.
         if pid is not None and _status(pid)[0] == "T":
             raise ServiceError(f"cannot use {daemon.process}: a signal has stopped its process {pid}")
 
@@ -131,7 +131,7 @@ def processes(daemon: Daemon) -> list[int]:
             if _is_of(entry, daemon.process) and os.readlink(f"/proc/{entry}/ns/pid") == own:
                 found.append(int(entry))
         except OSError:
-            pass  # The process has ended, or this user may not look at it.
+            pass  # The process has exited, or this user may not look at it.
     return found
 
 
@@ -147,7 +147,7 @@ def main_process(daemon: Daemon) -> int | None:
 
 
 def reported_pid(event: Event, daemon: Daemon) -> int | None:
-    """The main process according to systemd or the pid file, None if that has ended. Raises ServiceError.
+    """The main process according to systemd or the pid file, None if that has exited. Raises ServiceError.
 
     Unlike `main_process`, this is never a child that has outlived its parent.
     """
@@ -159,9 +159,9 @@ def reported_pid(event: Event, daemon: Daemon) -> int | None:
 
 
 def has_crashed(event: Event, daemon: Daemon) -> bool:
-    """Whether the main process has ended although it was not asked to. Raises ServiceError."""
+    """Whether the main process has exited although it was not asked to. Raises ServiceError."""
     if not is_systemd(event):
-        # A daemon that ends in order deletes its pid file.
+        # A daemon that exits cleanly deletes its pid file.
         return _read_pid_file(daemon) != 0 and reported_pid(event, daemon) is None
     until_s = time.monotonic() + _REAP_LIMIT_S
     while (unit := _properties(daemon)).get("MainPID") != "0":
@@ -184,12 +184,12 @@ def has_unit(daemon: Daemon) -> bool:
 
 
 def supervision_file(event: Event, daemon: Daemon) -> Path:
-    """The note of supervisor.py about a daemon. Without it the daemon is not restarted."""
+    """The state file of supervisor.py for a daemon. Without it the daemon is not restarted."""
     return event.state / "supervised" / daemon.process
 
 
 def is_systemd(event: Event) -> bool:
-    """Whether systemd manages daemons here. Raises ServiceError if the option has a wrong value."""
+    """Whether systemd manages daemons here. Raises ServiceError if the option has an invalid value."""
     chosen = event.text("CTDB_SERVICE_MANAGER")
     if chosen not in ("", "systemd", "commands"):
         raise event.misuse("CTDB_SERVICE_MANAGER", "it must be 'systemd' or 'commands'")
@@ -215,13 +215,13 @@ def _turn(event: Event, daemon: Daemon) -> Iterator[None]:
                     raise ServiceError(
                         f"cannot start '{daemon.process}': an earlier event that hangs is about to start it"
                     ) from None
-            # Poll, because waiting for the lock itself has no time limit.
+            # Poll, because waiting for the lock itself has no timeout.
             select.select([], [], [], _LOOK_PAUSE_S)
         yield
 
 
 def _end_supervision(event: Event, daemon: Daemon) -> None:
-    """Keep the supervisor from taking our own SIGKILL for a crash."""
+    """Keep the supervisor from mistaking our own SIGKILL for a crash."""
     with suppress(OSError):
         supervision_file(event, daemon).unlink()
 
@@ -242,12 +242,12 @@ def _stop(daemon: Daemon) -> None:
 
 
 def _wait_listening(daemon: Daemon) -> None:
-    """Wait until one of its processes listens. Raises ServiceError if all have ended, or if time is up."""
+    """Wait until one of its processes listens. Raises ServiceError if all have exited, or on timeout."""
     until_s = time.monotonic() + _LISTEN_LIMIT_S
     while True:
         running = processes(daemon)
         if not running:
-            raise ServiceError(f"cannot start '{daemon.process}': it ended at once; its own log says why")
+            raise ServiceError(f"cannot start '{daemon.process}': it exited at once; its own log says why")
         if any(addresses.is_listener(pid) for pid in running):
             return
         if time.monotonic() >= until_s:
@@ -260,7 +260,7 @@ def _wait_listening(daemon: Daemon) -> None:
 
 
 def _stop_unit(daemon: Daemon) -> None:
-    """systemd gives a daemon that hangs 90 s to end, which is longer than an event may take."""
+    """systemd gives a daemon that hangs 90 s to exit, which is longer than an event may take."""
     unit = _unit(daemon)
     try:
         commands.run(["systemctl", "stop", unit], timeout_s=_END_LIMIT_S)
@@ -326,7 +326,7 @@ def _status(pid: int) -> list[str]:
 
 
 def _end(pids: list[int], number: signal.Signals, limit_s: float) -> list[int]:
-    """Send a signal to processes and wait until they have ended. Returns those that have not."""
+    """Send a signal to processes and wait until they have exited. Returns those that have not."""
     deadline_s = time.monotonic() + limit_s
     poll = select.poll()
     waiting: dict[int, int] = {}
@@ -337,7 +337,7 @@ def _end(pids: list[int], number: signal.Signals, limit_s: float) -> list[int]:
             except ProcessLookupError:
                 continue
             waiting[handle] = pid
-            # Register first: if the process has ended meanwhile, its descriptor is readable at once.
+            # Register first: if the process has exited meanwhile, its descriptor is readable at once.
             poll.register(handle, select.POLLIN)
             with suppress(ProcessLookupError):
                 signal.pidfd_send_signal(handle, number)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Small JSON files in which scripts keep state between events. Each is written as a whole or not at all."""
+"""Small JSON files in which scripts keep state between events. Each is written atomically."""
 
 from __future__ import annotations
 

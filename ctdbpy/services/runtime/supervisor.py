@@ -2,9 +2,9 @@
 """Restarts a service that has crashed, so that its addresses need not move.
 
 Each `monitor` event makes sure that a process (exit_watch.py) holds a pidfd of the service's main process.
-When that ends, the service's script runs with the event ENDED: it restarts the service, and asks the daemon
-for a `monitor` event. Only `monitor` decides on health. It waits for a restart that is under way, and makes
-up for one that was left out, for example while the node was stopped.
+When that exits, the service's script runs with EXIT_EVENT: it restarts the service, and asks the daemon
+for a `monitor` event. Only `monitor` decides on health. It waits for a restart in progress, and performs one
+that was skipped, for example while the node was stopped.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from ctdbpy.services.runtime.service_control import Daemon
 if TYPE_CHECKING:
     from ctdbpy.client.connection import Connection
 
-#: The event after the end of a service's main process. No daemon sends it.
+#: The event for the exit of a service's main process. No daemon sends it.
 ENDED: Final = "service-ended"
 _OPTION: Final = "CTDB_SERVICE_RESTARTS"
 _RESTARTS: Final = 3
-#: Restarts count for this long.
+#: A restart counts towards the limit for this long.
 _WINDOW_S: Final = 600
 _READY_TIMEOUT_S: Final = 12.0
 _READY_INTERVAL_S: Final = 0.05
@@ -42,8 +42,8 @@ _DAEMON_TIMEOUT_S: Final = 5.0
 class Supervised:
     """A service to restart. All functions may raise ServiceError.
 
-    script: its event script. start: starts it, and does not end children that may still serve clients.
-    check_ready: raises while a new process does not serve yet. replaced: called once for each new process.
+    script: its event script. start: starts it, and does not kill children that may still serve clients.
+    check_ready: raises while a new process is not ready. on_new_process: called once for each new process.
     """
 
     script: str
@@ -55,7 +55,7 @@ class Supervised:
 
 @dataclass(frozen=True, slots=True)
 class _Note:
-    """What is known about a service that has run, and that no script has stopped since.
+    """The stored state of a service that has run, and that no script has stopped since.
 
     process, watcher: as from `_identify`. failure: why it does not run after a crash.
     is_abandoned: it has used up its restarts.
@@ -86,7 +86,7 @@ def monitor(event: Event, service: Supervised, check: Callable[[], None]) -> Non
 
 
 def handle_end(event: Event, service: Supervised) -> None:
-    """Handle ENDED. Raises ClientError.
+    """Handle EXIT_EVENT. Raises ClientError.
 
     A service that was stopped on purpose gets no early check: an administrator or a package's upgrade may be
     about to start it again, and the check would move its addresses.
@@ -113,7 +113,7 @@ def _fault(check: Callable[[], object]) -> str:
 
 
 def _supervise(event: Event, service: Supervised) -> str:
-    """Have the service running and watched. Returns why it does not run after a crash, or ""."""
+    """Ensure that the service runs and is watched. Returns why it does not run after a crash, or ""."""
     path = service_control.supervision_file(event, service.daemon)
     failure = ""
     with checks.checking(event):
@@ -130,7 +130,7 @@ def _supervise(event: Event, service: Supervised) -> str:
 
 def _reconcile(event: Event, service: Supervised, path: Path) -> str:
     note = None
-    with suppress(TypeError):  # There is no note, or one of another release.
+    with suppress(TypeError):  # There is no state file, or one from another release.
         note = _Note(**state.read(path))
     if note is not None and _is_alive(note.process):
         _watch(event, service, note)
@@ -160,7 +160,7 @@ def _needs_restart(event: Event, service: Supervised, note: _Note) -> bool:
 
 
 def _restart(event: Event, service: Supervised, note: _Note) -> _Note:
-    """Start the service if it has restarts left. Returns the note for the case that it does not run then."""
+    """Start the service if it has restarts left. Returns the state to store in case the restart fails."""
     name, restarts = service.daemon.process, _restarts(event, service)
     limit = event.number(_OPTION, _RESTARTS)
     if len(restarts) >= limit:
@@ -169,7 +169,7 @@ def _restart(event: Event, service: Supervised, note: _Note) -> _Note:
         return replace(note, failure=failure, is_abandoned=True)
     # Count first, because a `monitor` event can be cancelled at any time.
     state.write(_restarts_file(event, service), [*restarts, time.monotonic()])
-    reason = "it has ended again"
+    reason = "it has exited again"
     try:
         service.start()
         _wait_ready(event, service)
@@ -182,7 +182,7 @@ def _restart(event: Event, service: Supervised, note: _Note) -> _Note:
 
 
 def _wait_ready(event: Event, service: Supervised) -> None:
-    """Wait until a new process serves. Raises ServiceError if it ends, or if time is up."""
+    """Wait until a new process serves. Raises ServiceError if it exits, or on timeout."""
     daemon, deadline_s = service.daemon, time.monotonic() + _READY_TIMEOUT_S
     while service_control.processes(daemon):
         pid = service_control.reported_pid(event, daemon)
@@ -192,7 +192,7 @@ def _wait_ready(event: Event, service: Supervised) -> None:
             raise ServiceError(f"it does not serve after {_READY_TIMEOUT_S:g} s")
         # Poll, because only systemd is told when a service is ready, and not by every service.
         select.select([], [], [], _READY_INTERVAL_S)
-    raise ServiceError("it ended at once; its own log says why")
+    raise ServiceError("it exited at once; its own log says why")
 
 
 def _restarts(event: Event, service: Supervised) -> list[float]:
@@ -209,7 +209,7 @@ def _restarts_file(event: Event, service: Supervised) -> Path:
 
 
 def _watch(event: Event, service: Supervised, note: _Note) -> None:
-    """Start a watcher unless one runs, and note the current options for it."""
+    """Start a watcher unless one runs, and save the current options for it."""
     path = service_control.supervision_file(event, service.daemon)
     options = {name: value for name, value in event.environ.items() if name.startswith("CTDB_")}
     if options != note.options or not note.watcher:
@@ -228,7 +228,7 @@ def _watch(event: Event, service: Supervised, note: _Note) -> None:
 
 
 def _identify(pid: int) -> str:
-    """A process's id and start time, which no later process has both. Empty if there is no such process."""
+    """A process's id and start time, which together are unique. Empty if there is no such process."""
     try:
         return f"{pid} {service_control.start_ticks(pid)}"
     except OSError:
@@ -249,7 +249,7 @@ def _open(process: str) -> int | None:
 
 
 def _is_alive(process: str) -> bool:
-    """True until the process's last thread has ended. So long it keeps its ports and locks."""
+    """True until the process's last thread has exited. Until then it keeps its ports and locks."""
     pidfd = _open(process)
     if pidfd is None:
         return False

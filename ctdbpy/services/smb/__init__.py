@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""SMB, by Samba's daemons."""
+"""SMB with Samba's daemons."""

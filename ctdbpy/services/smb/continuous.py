@@ -44,7 +44,7 @@ _Sections = Mapping[str, Mapping[str, str]]
 
 
 def run(event: Event) -> None:
-    """Handle an event. Raises ServiceError with what is wrong."""
+    """Handle an event. Raises ServiceError on failure."""
     if event.name == "check":
         # Without the daemon, testparm cannot read the registry. `monitor` reports its other errors.
         with suppress(CheckError):
@@ -138,7 +138,7 @@ def _is_enabled(event: Event, script: str) -> bool:
 
 
 def _apply(event: Event, before: SambaConfiguration, wanted: _Sections) -> None:
-    """Put each section's settings where the section is, and have smbd use them. Undoes all if that fails."""
+    """Write settings to the registry or file that defines each section, and reload. Rolls back on error."""
     listed = commands.run(["net", "conf", "listshares"], timeout_s=_TIMEOUT_S).output.splitlines()
     in_registry = set(listed) - {"global"} if before.value("global", "registry shares") == "yes" else set()
     if before.value("global", "config backend") == "registry":
@@ -175,7 +175,7 @@ def _set_in_file(section: str, options: Mapping[str, str], undo: ExitStack) -> N
     lines = ["# Written by 'ctdbctl share continuous'. When you remove a share, remove it here, too."]
     for title, values in sections.items():
         lines += [f"[{title}]", *(f"\t{name} = {value}" for name, value in values.items())]
-    # Lines behind the include would otherwise belong to the last share.
+    # Lines after the include would otherwise belong to the last share.
     _change(own, "\n".join([*lines, "[global]", ""]).encode(), undo)
     # The include has to come last: Samba turns a share off if it first sees it without a path.
     text, include = main.read_bytes(), b"include = " + os.fsencode(own)

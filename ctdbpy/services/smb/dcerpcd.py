@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Samba's samba-dcerpcd as a daemon of its own, with the witness service: start, stop, and checks."""
+"""Samba's samba-dcerpcd as a standalone daemon, with the witness service: start, stop, and checks."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _PING_TIMEOUT_S: Final = 2
 
 
 def run(event: Event) -> None:
-    """Handle an event. Raises ServiceError with what is wrong."""
+    """Handle an event. Raises ServiceError on failure."""
     name = event.text("CTDB_SERVICE_SAMBA_DCERPCD")
     dcerpcd = replace(_DCERPCD, units=(name,)) if name else _DCERPCD
     if not name and not service_control.has_unit(dcerpcd):  # Debian has none.
@@ -46,7 +46,7 @@ def run(event: Event) -> None:
         case supervisor.ENDED:
             supervisor.handle_end(event, service)
         case _:
-            pass  # other events do not concern it
+            pass  # other events are ignored
 
 
 def _monitor(event: Event, dcerpcd: Daemon) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Samba's nmbd: start, stop, and a ping by Samba's own messages."""
+"""Samba's nmbd: start, stop, and a health check with `smbcontrol ping`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _PING_LIMIT_S: Final = 3600
 
 
 def run(event: Event) -> None:
-    """Handle an event. Raises ServiceError with what is wrong."""
+    """Handle an event. Raises ServiceError on failure."""
     name = event.text("CTDB_SERVICE_NMB")
     nmbd = replace(_NMBD, units=(name,)) if name else _NMBD
     match event.name:
@@ -33,4 +33,4 @@ def run(event: Event) -> None:
             ):
                 commands.run(["smbcontrol", "-t", str(_PING_LIMIT_S), "nmbd", "ping"], timeout_s=None)
         case _:
-            pass  # other events do not concern it
+            pass  # other events are ignored

@@ -32,7 +32,7 @@ CLOSED: Final = "it closes the connection without an answer"
 
 
 def faults(asked: Sequence[str], port: int) -> Iterator[tuple[str, str]]:
-    """Ask this host's server at each address, and wait for its answers. Yields address and what is wrong.
+    """Send a NEGOTIATE to this host's server at each address. Yields address and reason for each failure.
 
     Raises OSError if the check itself fails.
     """

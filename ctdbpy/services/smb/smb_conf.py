@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Samba's configuration as `testparm` prints it.
 
-A copy is kept between events, as the registry may be slow.
+The output is cached between events, as the registry may be slow.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _TESTPARM_LIMIT_S: Final = 10
 _REMOTE_MODULES: Final = frozenset({"glusterfs", "ceph", "ceph_new"})
 _TRANSPORT_PORTS: Final = {"tcp": 445, "nbt": 139}
 
-# $1: the kept copy. If another refresh runs, this one ends at once.
+# $1: the cache file. If another refresh runs, this one exits at once.
 _REFRESH: Final = f"""
 exec 9>"$1.lock"
 flock -n 9 || exit 0
@@ -71,7 +71,7 @@ class SambaConfiguration:
 
     @property
     def limits_processes(self) -> bool:
-        """Whether smbd turns new clients away when it has many."""
+        """Whether smbd refuses new clients above `max smbd processes`."""
         return self.sections["global"].get("max smbd processes", "0") != "0"
 
     def shares(self) -> list[Share]:
@@ -100,21 +100,21 @@ class SambaConfiguration:
 
 
 class KeptConfiguration:
-    """The copy of the configuration in the service's own directory."""
+    """The cached output of testparm, in the service's state directory."""
 
     def __init__(self, state: Path) -> None:
         self._copy = state / "smb.conf"
         self._trouble = state / "smb.conf.trouble"
 
     def load(self) -> SambaConfiguration | None:
-        """The copy; None if there is none yet."""
+        """The cached configuration; None if there is none yet."""
         try:
             return SambaConfiguration.parse(self._copy.read_text(encoding="utf-8", errors="replace"))
         except FileNotFoundError:
             return None
 
     def read(self) -> SambaConfiguration:
-        """Run testparm now, and keep its output. Raises CheckError."""
+        """Run testparm now, and cache its output. Raises CheckError."""
         try:
             said = commands.run(_TESTPARM, timeout_s=_TESTPARM_LIMIT_S)
         except ServiceError as error:
@@ -138,5 +138,5 @@ class KeptConfiguration:
         return "; ".join(said.split("\n")[-3:-1])
 
     def forget(self) -> None:
-        """Delete the copy, so that the next event runs testparm."""
+        """Delete the cache file, so that the next event runs testparm."""
         self._copy.unlink(missing_ok=True)

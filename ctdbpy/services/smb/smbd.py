@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Samba's file server, smbd: start, stop, and checks that it serves."""
+"""Samba's file server, smbd: start, stop, and health checks."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _NETBIOS_PORT: Final = 139
 
 
 def run(event: Event) -> None:
-    """Handle an event. Raises ServiceError with what is wrong."""
+    """Handle an event. Raises ServiceError on failure."""
     smbd = _smbd(event)
     match event.name:
         case "startup":
@@ -50,20 +50,20 @@ def run(event: Event) -> None:
         case shares.WATCH:
             shares.watch_mounts(event, _sharing(event, smbd))
         case _:
-            pass  # other events do not concern it
+            pass  # other events are ignored
 
 
 def reconfigure(event: Event, *, needs_persistent_handles: bool) -> None:
     """Have smbd use a changed configuration, if it runs. Raises ServiceError."""
     restarts = needs_persistent_handles and not state.read(_persistent_handles_note(event))
     if service_control.is_running(event, _smbd(event)):
-        # A health check waits for this lock, so it does not meet the restart.
+        # A health check waits for this lock, so it does not run during the restart.
         with checks.locked(event.keep("monitor") / "samba"):
             run(replace(event, name="startup" if restarts else "reload"))
 
 
 def _persistent_handles_note(event: Event) -> Path:
-    """Whether smbd is known to have started with `persistent handles`, which a reload cannot turn on."""
+    """Records whether smbd started with `persistent handles`, which a reload cannot turn on."""
     return event.keep("samba") / "persistent-handles"
 
 
@@ -93,7 +93,7 @@ def _monitor(event: Event, smbd: Daemon) -> None:
     try:
         _check(event, smbd, configuration or _read(event))
     except ServiceError:
-        # The share that failed may have been removed from the configuration since the copy was made.
+        # The share that failed may have been removed from the configuration since it was cached.
         fresh = configuration and _read(event)
         if fresh is None or fresh == configuration:
             raise
@@ -109,7 +109,7 @@ def _kept(event: Event) -> KeptConfiguration:
 
 
 def _read(event: Event) -> SambaConfiguration | None:
-    """The configuration as it is now. If it cannot be read, that is a trouble."""
+    """The configuration as it is now. If it cannot be read, that is a status warning."""
     configuration = None
     with checks.checking(event):
         configuration = _kept(event).read()
@@ -173,7 +173,7 @@ def _check(event: Event, smbd: Daemon, configuration: SambaConfiguration | None)
 def _ports(event: Event, configuration: SambaConfiguration | None) -> list[int]:
     words = event.words("CTDB_SAMBA_CHECK_PORTS")
     if not all(word.isdecimal() and 0 < int(word) <= _PORT_MAX for word in words):
-        raise event.misuse("CTDB_SAMBA_CHECK_PORTS", "it must be TCP ports, divided by blanks")
+        raise event.misuse("CTDB_SAMBA_CHECK_PORTS", "it must be TCP ports, separated by spaces")
     ports = [int(word) for word in words] or (configuration.ports() if configuration else [])
     if configuration and not ports:
         raise CheckError(

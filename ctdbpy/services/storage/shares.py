@@ -35,7 +35,7 @@ _MISSING: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP)
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """A directory that a server serves. is_parent: the real ones lie below it, and depend on the user."""
+    """A directory that a server serves. is_parent: the shares are per-user subdirectories of it."""
 
     directory: str
     is_writable: bool = False
@@ -46,8 +46,8 @@ class Share:
 class Sharing:
     """A server and its shares.
 
-    service: its name in SERVICES. script: its event script. server, what: words for messages.
-    skip_option: turns all of this off. shares: reads the configuration, and raises CheckError.
+    service: its name in SERVICES. script: its event script. name, directory_label: for messages.
+    skip_option: disables the checks. shares: reads the configuration, and raises CheckError.
     refuses_missing: it refuses a share while its directory is missing, and serves it again afterwards.
     """
 
@@ -73,7 +73,7 @@ def before_start(event: Event, sharing: Sharing) -> None:
 
 
 def start_if_mounted(event: Event, sharing: Sharing, start: Callable[[], None]) -> None:
-    """Start a server that has crashed. Raises ServiceError instead if `guard` would stop it."""
+    """Start a server that has crashed. Raises ServiceError instead if `enforce_mounts` would stop it."""
     with checks.locked(_directory(event, sharing) / "mounts.lock"):
         reason, must_stop = _find_unmounted(event, sharing)
         if must_stop:
@@ -106,7 +106,7 @@ def guard(event: Event, sharing: Sharing) -> None:
 
 
 def is_stopped(event: Event, service: str) -> bool:
-    """Whether `guard` has stopped this service's server. Then nothing else may start it."""
+    """Whether `enforce_mounts` has stopped this service's server. Then nothing else may start it."""
     return (event.state / "shares" / service / "stopped").exists()
 
 
@@ -120,9 +120,9 @@ def check(
     """Check the directories, and wait while their file system stalls. Returns False if that is turned off.
 
     Raises ServiceError for a file system that is broken or has become read-only. A missing directory is a
-    trouble. So is one that was never writable here: it may be a snapshot or an image on all nodes, and then
-    no node would ever become healthy and take an address.
-    watch, after_s: as for `checks.waiting`.
+    status warning. So is one that was never writable here: it may be a snapshot or an image on all nodes, and
+    then no node would ever become healthy and take an address. check_alive, after_s: as for
+    `checks.report_long_wait`.
     """
     if _is_skipped(event, sharing):
         return False
@@ -164,7 +164,7 @@ def check(
 
 
 def watch_mounts(event: Event, sharing: Sharing) -> None:
-    """Call `guard` at each change of the mounts, until the daemon ends.
+    """Call `enforce_mounts` at each change of the mounts, until the daemon exits.
 
     The next `monitor` event would be seconds late, and does not reach this script if an earlier one fails.
     """
@@ -191,7 +191,7 @@ def watch_mounts(event: Event, sharing: Sharing) -> None:
 
 
 def _is_skipped(event: Event, sharing: Sharing) -> bool:
-    """Whether the checks are turned off. Events note that for the watcher, whose own options may be old."""
+    """Whether the checks are turned off. Events save that for the watcher, whose own options may be old."""
     note = _directory(event, sharing) / "skipped"
     if event.name == WATCH:
         return note.exists()
@@ -210,7 +210,8 @@ def _is_skipped(event: Event, sharing: Sharing) -> bool:
 def _probe(directory: str) -> tuple[str, str, bool, bool]:
     """Runs in the child. Raises OSError if the file system is broken.
 
-    Returns the directory without links, or its nearest parent that answers; why the directory is missing, or
+    Returns the directory with symlinks resolved, or its nearest parent that answers; why the directory is
+    missing, or
     ""; whether the file system is read-only; and whether that parent looks like a bare mount point.
     """
     nearest, absence = os.path.realpath(directory), ""
@@ -277,7 +278,7 @@ def _lost_mounts(event: Event, sharing: Sharing) -> Iterator[tuple[str, Path]]:
 
 
 def _remember(event: Event, sharing: Sharing, places: dict[str, bool]) -> None:
-    """Note the mount points of shares, each with `Mount.is_own`, and have them watched."""
+    """Save the mount points of shares, each with `Mount.is_own`, and start the mount watcher."""
     known = _remembered(event, sharing)
     if not places.items() <= known.items():
         state.write(_memory(event, sharing), known | places)

@@ -81,7 +81,7 @@ def is_due(directory: Path) -> bool:
 def _work(event: Event, plan: Plan, *, is_asked_for: bool) -> None:
     """Make a backup if needed, and delete the oldest above the limit.
 
-    Raises ServiceError, and notes its text for the next `monitor` event.
+    Raises ServiceError, and saves its text for the next `monitor` event.
     """
     with (event.keep("backup") / "lock").open("w") as file:
         try:

@@ -22,7 +22,7 @@ from ctdbpy.errors import ServiceError, StoreError
 from ctdbpy.services.runtime import configured, state
 from ctdbpy.services.runtime.event import Event
 
-#: Limit for all files together. The event has 30 s, and if it fails the daemon ends.
+#: Timeout for all files together. The event has 30 s, and if it fails the daemon exits.
 CHECK_LIMIT_S: Final = 20.0
 _CRASHED: Final = "checking it ended with status"
 _FILE: Final = re.compile(r".+\.tdb\.\d+")
@@ -38,7 +38,7 @@ def run(event: Event) -> None:
 def empty_state(event: Event) -> None:
     """Delete the state that scripts kept under the last daemon, except `lasting`. Raises ServiceError."""
     directory = event.state
-    # Everything in this directory is deleted below, so a wrong value must not point to other files.
+    # Everything in this directory is deleted below, so an invalid value must not point to other files.
     if not directory.is_absolute() or len(directory.parts) < 4:
         raise ServiceError(
             f"cannot empty CTDB_SCRIPT_VARDIR='{directory}': "
@@ -116,7 +116,7 @@ def _why_not_sound(event: Event, path: Path, deadline_s: float, *, is_persistent
 
 
 def _look(path: Path, write: int, *, is_persistent: bool) -> None:
-    """The child: write `+`, or `-` and what is wrong. Does not return."""
+    """Runs in the child: write `+`, or `-` and what is wrong. Does not return."""
     try:
         from ctdbpy.store import tdb
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Usage of file systems, memory and processors, each with a limit for warnings and one for failure.
+"""Usage of file systems, memory and CPUs, each with a threshold for warnings and one for failure.
 
 A warning is logged once when usage passes the limit, and once when it is back below. A failure is logged at
 each `monitor` event.
@@ -25,14 +25,14 @@ LOAD: Final = "CTDB_MONITOR_LOAD"
 
 _WARN_FILE_SYSTEM: Final = 90
 _WARN_MEMORY: Final = "80"
-#: For all file systems together that have no limit for UNHEALTHY: those must not delay the other scripts.
+#: Total timeout for the file systems without an UNHEALTHY threshold: they must not delay other scripts.
 _HUNG_S: Final = 5.0
 _BIGGEST: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The percentages from which on usage is a warning, and makes the node unhealthy. None: never."""
+    """The percentages at which usage causes a warning, and makes the node unhealthy. None: never."""
 
     warn: int | None
     unhealthy: int | None
@@ -40,7 +40,7 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """How much of something is used, in percent."""
+    """How much of a resource is used, in percent."""
 
     what: str
     percent: int
@@ -90,7 +90,7 @@ def read_limits(event: Event, option: str, text: str, most: int = PERCENT_MAX) -
 
 
 def _usages(event: Event, bad: list[str]) -> Iterator[Usage]:
-    """Yield each usage. Directories that cannot be reached are added to `bad`."""
+    """Yield each usage. Directories that cannot be reached are added to `errors`."""
     file_systems = {}
     with checks.checking(event):
         file_systems = dict(_file_systems(event))
@@ -103,7 +103,7 @@ def _usages(event: Event, bad: list[str]) -> Iterator[Usage]:
     with checks.checking(event):
         percent = int(100 * psutil.getloadavg()[1] / (psutil.cpu_count() or 1))
         load = read_limits(event, LOAD, event.text(LOAD), LOAD_MAX)
-        yield Usage("the load per processor (5 minutes)", percent, load)
+        yield Usage("the load per CPU (5 minutes)", percent, load)
 
 
 def _file_systems(event: Event) -> Iterator[tuple[str, Limits]]:

@@ -5,8 +5,8 @@ That can take minutes, and no event may last so long. The process lives as long 
 for each thing that can hang:
 
     the file system   `Sentinels` acquires and releases this node's sentinel locks
-    the database      `Reclaims` decides when clients are told, and sees NFSv4 clients arrive
-    the server        `_extend_grace` renews the grace period while any node has a hold
+    the database      `ReclaimCoordinator` decides when to notify clients, and detects NFSv4 arrivals
+    the server        `_extend_grace` renews the grace period while any node has a hold (see `requests`)
 """
 
 from __future__ import annotations
@@ -40,9 +40,10 @@ _RETRY_S: Final = 1.0
 _RENEW_S: Final = 2.0
 #: Sentinels are acquired again this often: exports change, and users can delete the file.
 _REFRESH_S: Final = 30.0
-#: The wait without a sentinel. GlusterFS releases locks after 42 s.
+#: How long to wait if no sentinel can be locked. GlusterFS releases locks after 42 s.
 _BLIND_S: Final = 60.0
-#: CephFS keeps the session of NFS-Ganesha for 300 s. The maximum leaves a grace period before FORGET_S.
+#: CephFS keeps the session of NFS-Ganesha for 300 s. The maximum leaves time for a grace period before
+#: RECORD_EXPIRY_S.
 _TIMEOUT_S, _TIMEOUT_MAX_S = 360, 480
 
 #: "settling": just acquired after a wait. The file system may still be releasing the session's other locks.
@@ -50,7 +51,7 @@ Status = Literal["waiting", "settling", "held", "failed"]
 
 
 def run(event: Event) -> None:
-    """Work until the daemon ends, which raises ClientError."""
+    """Run until the daemon exits, which raises ClientError."""
     with (
         suppress(BlockingIOError),
         checks.locked(requests.path(event, "process"), waits=False),
@@ -101,7 +102,7 @@ class Sentinels:
             except oncrpc.SilenceError:
                 continue
             except (CtdbpyError, OSError):
-                pass  # The lock has ended with its server or export.
+                pass  # The lock is gone with its server or export.
             del self._known[sentinel]
         self._denied &= used
         if set(self.status.values()) <= {"held", "failed"} and used == self._known.keys():
@@ -149,7 +150,7 @@ class _Wait:
 
 
 class Reclaims:
-    """Ends holds, and sends the notices that events have deferred."""
+    """Ends holds, and sends the notifications that events have deferred."""
 
     def __init__(self, event: Event, server: Server, sentinels: Sentinels, timeout_s: float) -> None:
         self._event = event
@@ -160,7 +161,7 @@ class Reclaims:
         self._check_s = 0.0
 
     def step(self, now_s: float) -> None:
-        """Do what has become possible. Raises CtdbpyError and OSError."""
+        """Finish the waits that are over, and notify their clients. Raises CtdbpyError and OSError."""
         event = self._event
         if now_s >= self._check_s:
             self._check_s = now_s + _RENEW_S
@@ -184,7 +185,7 @@ class Reclaims:
         self._see_arrivals()
 
     def _finish(self, role: str, number: int, wait: _Wait, now_s: float) -> bool:
-        """Let the clients of a role be told if its wait is over, and return whether it is."""
+        """Return whether a role's wait is over. If so, allow its clients to be notified."""
         event, status = self._event, self._sentinels.status.get((role, number))
         waited_s = now_s - wait.since_s
         timeout_s = min(self._timeout_s, _BLIND_S) if status == "failed" else self._timeout_s
@@ -259,7 +260,7 @@ class Reclaims:
 
 
 def _extend_grace(event: Event, server: Server, daemon: Connection, threads: list[threading.Thread]) -> None:
-    """Announce this node's holds, and follow those of all nodes. Returns if a thread has crashed."""
+    """Announce this node's holds, and extend grace for any node's. Returns if a thread has crashed."""
     daemon.listen(_SRVID_HOLD)
     sent_s = renewed_s = 0.0
     while all(thread.is_alive() for thread in threads):
@@ -277,7 +278,7 @@ def _extend_grace(event: Event, server: Server, daemon: Connection, threads: lis
 
 
 def _repeat(event: Event, step: Callable[[float], None], ended: threading.Event) -> None:
-    """Poll: neither the lock manager nor the database tells of a change."""
+    """Poll: neither the lock manager nor the database reports changes."""
     last_error = ""
     while not ended.is_set():
         try:

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What events ask of the process in `nfs_reclaim`, and what it answers. Both use small files.
+"""The state files through which events talk to the process that extends grace periods (`extension`).
 
     holds/NAME   a reason to extend the grace period of all nodes, with its deadline
     wanted       this node's roles, each with a number that changes when the node gets the role again
     ready        those roles whose clients can reclaim their locks
-    due          an event has deferred its notices to clients
+    due          an event has deferred its notifications to clients
     trouble      why a sentinel lock cannot be used
     log          lines for the daemon's log, which the next `monitor` event prints
 
@@ -23,14 +23,14 @@ from ctdbpy.services.runtime import checks, commands, configured, state
 from ctdbpy.services.runtime.event import Event
 
 LOCK_NODE: Final = "lock-node"
-#: The hold from the begin of a grace period to the end of its takeover run.
+#: The hold from the start of a grace period to the end of its takeover run.
 TAKEOVER: Final = "takeover"
-#: How long a grace period waits for a takeover run, and for clients that do not answer their notices.
+#: How long a grace period waits for a takeover run, and for clients that do not answer their notifications.
 PATIENCE_S: Final = 60.0
 
 
 def path(event: Event, name: str) -> Path:
-    """One of the files."""
+    """The path of one of the state files."""
     return event.keep("nfs-reclaim") / name
 
 
@@ -46,7 +46,7 @@ def start(event: Event) -> None:
 
 
 def monitor(event: Event) -> None:
-    """Restart the process if it has ended, and pass on what it has to say. Raises ServiceError."""
+    """Restart the process if it has exited, and forward its log and warnings. Raises ServiceError."""
     start(event)
     with suppress(FileNotFoundError):
         log = path(event, "log").rename(path(event, "log.old"))

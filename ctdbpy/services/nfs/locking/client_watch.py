@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Record NFS clients as soon as they hold locks, so that they can be told if this node fails.
+"""Record NFS clients as soon as they hold locks, so that they can be notified if this node fails.
 
 rpc.statd has a file for each client that holds NFSv3 locks, NFS-Ganesha a directory for each NFSv4 client. A
-process that lives as long as the daemon watches these places, and writes each new client into the cluster's
-database a few milliseconds later. It needs no configuration of rpc.statd and none of its rights.
+process that lives as long as the daemon watches these directories, and writes each new client into the
+cluster's database a few milliseconds later. It needs no configuration of rpc.statd and none of its
+privileges.
 
 If rpc.statd also runs the callout `statd-callout`, a client gets its lock only after it was recorded: the
 callout waits for a file with the client's name.
@@ -32,11 +33,11 @@ from ctdbpy.services.nfs.shared_state import Records
 from ctdbpy.services.runtime import addresses, commands, configured
 from ctdbpy.services.runtime.event import Event
 
-#: After a failure, clients are recorded again after this time, and missing directories are looked for again.
+#: How long to wait before a retry, after an error or while a directory is missing.
 _AGAIN_S: Final = 2.0
 _LIMIT_S: Final = 10.0
 _PAUSE_MS: Final = 5
-#: For this long the last answers are used: which directories to watch, which node is the lock node, and
+#: How long these are cached: which directories to watch, which node is the lock node, and
 #: which public addresses are here.
 _KEPT_S: Final = 1.0
 _NOTED_MAX: Final = 100_000
@@ -53,7 +54,7 @@ def start(event: Event) -> None:
 
 
 def run(event: Event) -> None:
-    """Record clients until the daemon ends. Raises ClientError if the daemon cannot be reached."""
+    """Record clients until the daemon exits. Raises ClientError if the daemon cannot be reached."""
     lock = _lock(event)
     if lock is None:
         return
@@ -67,10 +68,10 @@ def run(event: Event) -> None:
 
 
 class Watcher:
-    """Knows which clients are recorded, and which directories to look at.
+    """Knows which clients are recorded, and which directories to watch.
 
     Files come and go all the time while a client takes and releases one lock after another. So each change
-    costs only a look at file names, and slower answers are kept for `_KEPT_S`.
+    costs only a directory listing, and slower lookups are cached for `_CACHE_TTL_S`.
     """
 
     def __init__(self, event: Event, server: Server, records: Records) -> None:
@@ -87,7 +88,7 @@ class Watcher:
         self._watched = Path()
         self._places_4: list[Path] = []
         #: What a client's record depends on: the lock node's epoch and the addresses here. If it changes,
-        #: clients are recorded anew.
+        #: clients are recorded again.
         self._context: tuple[object, ...] = ()
         self._noted: dict[str, tuple[object, ...]] = {}
         self._stamps_4: list[int] = []
@@ -96,8 +97,8 @@ class Watcher:
         _directory(event).mkdir(parents=True)
 
     def work(self) -> bool:
-        """Record new clients, then wait for the next change. Returns False when the daemon has ended."""
-        # Look once more soon after a change, because the kept answers may have been out of date.
+        """Record new clients, then wait for the next change. Returns False when the daemon has exited."""
+        # Check again soon after a change, because the cached values may have been out of date.
         again_s: float | None = _KEPT_S
         try:
             self._inotify.clear()
@@ -118,7 +119,7 @@ class Watcher:
     def _refresh(self) -> bool:
         """Find the directories to watch, and what records depend on.
 
-        Returns False if the kept answers were used, or if a directory is missing.
+        Returns False if the cached values were used, or if a directory is missing.
         """
         now_s = time.monotonic()
         if now_s < self._refresh_s:

@@ -2,17 +2,17 @@
 """61.nlm-forward: one lock manager for all nodes.
 
 The lock managers of two nodes see each other's NFSv3 locks only if the file system passes them on. Therefore
-one node, the lock node, gives out all locks, and the others forward lock traffic to it. When it fails, every
+one node, the lock node, grants all locks, and the others forward lock traffic to it. When it fails, every
 node runs these events:
 
     startipreallocate   one node begins a grace period, then claims to be the lock node
                         the others drop lock traffic until they see the claim, then forward to that node
-                        the last lock node, if it still runs, releases its locks
-    ipreallocated       after all nodes have done that: clients are told, from each public address
-    (clients claim their locks at the new lock node, which gives out no new ones meanwhile)
+                        the previous lock node, if it still runs, releases its locks
+    ipreallocated       after all nodes have done that: clients are notified, from each public address
+    (clients reclaim their locks at the new lock node, which grants no new ones meanwhile)
 
-The file system may keep the last lock node's locks for minutes. `nfs_reclaim` then extends the grace period,
-and tells the clients afterwards.
+The file system may keep the previous lock node's locks for minutes. `grace.extension` then extends the grace
+period, and notifies the clients afterwards.
 
 A lock node keeps its role until it fails. A node that comes back is a forwarder.
 """
@@ -53,7 +53,7 @@ def run(event: Event) -> None:
                 if event.name == "ipreallocated":
                     node.tell_clients()
             except CtdbpyError as error:
-                # Only warn, so that addresses move without waiting for locks. The next event tries again, and
+                # Only warn, so that addresses move without waiting for locks. The next event retries, and
                 # `monitor` fails.
                 event.warnings.append(f"{error}: clients have to wait for locks")
                 node.close()
@@ -64,11 +64,11 @@ def run(event: Event) -> None:
             node.tidy()
             requests.monitor(event)
         case _:
-            pass  # other events do not concern it
+            pass  # other events are ignored
 
 
 def tell_clients(event: Event) -> None:
-    """Send the notices that an event has deferred, if clients can reclaim their locks now."""
+    """Send the notifications that an event has deferred, if clients can reclaim their locks now."""
     _Node(event).tell_clients()
 
 
@@ -83,7 +83,7 @@ def end_epoch(event: Event) -> None:
 
 
 class _Node:
-    """This node's part, with what it has written down at earlier events."""
+    """This node's role in lock forwarding, with the state that earlier events have saved."""
 
     def __init__(self, event: Event) -> None:
         self._event = event
@@ -110,7 +110,7 @@ class _Node:
             self._write("serving", serving | {"life": None})
 
     def close(self) -> None:
-        """Drop all lock traffic, because it is not known what the other nodes do."""
+        """Drop all lock traffic, because the lock node is unknown."""
         (self._state / "part").unlink(missing_ok=True)
         nlm_forwarding.apply(Forwarding(0, {}, None, self._public(), self._ports))
 
@@ -134,9 +134,9 @@ class _Node:
                     )
 
     def settle(self, *, limit_s: float = _CLAIM_LIMIT_S) -> None:
-        """Agree with the other nodes on a lock node, and do this node's part.
+        """Agree with the other nodes on a lock node, and serve or forward lock traffic accordingly.
 
-        limit_s: how long to wait for another node to claim the role.
+        timeout_s: how long to wait for another node to claim the role.
         """
         from ctdbpy.services.nfs.locking import statd_callout
 
@@ -153,9 +153,9 @@ class _Node:
                 self._resign(statd_callout.known(self._event, records))
 
     def tell_clients(self) -> None:
-        """Tell the last lock node's clients to claim their locks, once from each address that is here.
+        """Notify the previous lock node's clients to reclaim their locks, once from each hosted address.
 
-        Deferred while the file system has the old locks, because a client claims each lock only once.
+        Deferred while the file system has the old locks, because a client reclaims each lock only once.
         """
         due = requests.path(self._event, "due")
         with Records(self._event) as records, checks.locked(self._state / "told.lock"):
@@ -183,12 +183,12 @@ class _Node:
                 gone = [holder for holder in records.holders() if holder.epoch < lock_node.epoch]
                 if gone:
                     records.forget(gone)
-                    self._say(f"deleted the records of clients that did not claim their locks: {len(gone)}")
+                    self._say(f"deleted the records of clients that did not reclaim their locks: {len(gone)}")
 
-    # -- agreeing ----------------------------------------------------------------------------
+    # -- election ----------------------------------------------------------------------------
 
     def _agree(self, records: Records, limit_s: float) -> LockNode | None:
-        """Return the lock node: the present one while it is fit, or else the first fit node that takes over.
+        """Return the lock node: the current one while it is eligible, or else the first that takes over.
 
         Returns None if no node has claimed the role in time. Locks then wait, but addresses move.
         """
@@ -201,7 +201,7 @@ class _Node:
             if lock_node is not None and lock_node.pnn in able:
                 if lock_node.pnn != records.pnn or self._serves(lock_node):
                     return lock_node
-                able = [records.pnn]  # This node's server has restarted without its locks: claim anew.
+                able = [records.pnn]  # This node's server has restarted without its locks: new epoch.
             if not able:
                 self._say("no node can be the lock node: clients have to wait for locks")
                 return None
@@ -242,7 +242,7 @@ class _Node:
             self._write("serving", {"epoch": lock_node.epoch, "life": self._server.life()})
             self._say(f"this node is the lock node, epoch {lock_node.epoch}")
             if records.holders():
-                # Outside a takeover run, other nodes tell clients only at their next `monitor` event.
+                # Outside a takeover run, other nodes notify clients only at their next `monitor` event.
                 requests.hold(self._event, requests.TAKEOVER, requests.PATIENCE_S - self._server.grace_s)
         return lock_node
 
@@ -251,7 +251,7 @@ class _Node:
         serving = self._read("serving")
         return serving.get("epoch") == lock_node.epoch and serving.get("life") == self._server.life()
 
-    # -- doing -------------------------------------------------------------------------------
+    # -- actions-----------------------------------------------------------------------------
 
     def _tell(self, records: Records, epoch: int, *, was_deferred: bool) -> None:
         from ctdbpy.services.nfs.locking import statd_callout
@@ -277,7 +277,7 @@ class _Node:
         self._apply(Forwarding(records.pnn, members, None, self._public(), self._ports), None)
 
     def _apply(self, wanted: Forwarding, lock_node: LockNode | None) -> None:
-        """Load the rules unless they are loaded. Then note the epoch, which allows clients to be told."""
+        """Load the rules unless they are loaded. Then save the epoch, which allows clients to be notified."""
         part = json.loads(json.dumps(asdict(wanted)))
         there = self._read("part")
         if there.get("forwarding") != part or not nlm_forwarding.is_applied():

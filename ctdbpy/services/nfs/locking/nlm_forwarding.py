@@ -3,11 +3,11 @@
 
 A forwarder sends this traffic to the lock node's own address and keeps the client's address as the source,
 because the lock node's status monitor has to know the client, not the forwarder. By itself the lock node
-would then answer the client directly, from an address that the client never asked. So a forwarder writes its
-number into the packets (DSCP). The lock node keeps the number as the connection's mark, and routes packets
-with this mark back through the forwarder, which restores the addresses.
+would then answer the client directly, from an address that the client never contacted. So a forwarder writes
+its number into the packets (DSCP). The lock node keeps the number as the connection's mark, and routes
+packets with this mark back through the forwarder, which restores the addresses.
 
-All rules are in one nftables table. It is replaced as a whole, so there is no moment without rules.
+All rules are in one nftables table. It is replaced atomically, so there is no moment without rules.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Forwarding:
 
     nodes: each node's own address by pnn; empty while they are unknown.
     lock_node: the pnn of the lock node, or None if there is none.
-    public: the addresses that clients may ask here.
+    public: the addresses that clients may use on this node.
     ports: those of the lock manager and of the status monitor, the same on every node.
     """
 
@@ -71,7 +71,7 @@ class Forwarding:
 
 
 def apply(wanted: Forwarding) -> None:
-    """Load the rules and routes, then make the kernel forget earlier connections. Raises ServiceError."""
+    """Load the rules and routes, then flush the old conntrack entries. Raises ServiceError."""
     _check(wanted)
     route(wanted)
     replace_rules(wanted)
@@ -89,7 +89,7 @@ def route(wanted: Forwarding) -> bool:
 
 
 def replace_rules(wanted: Forwarding) -> None:
-    """Replace the nftables table. Connections that the kernel knows go on as before. Raises ServiceError."""
+    """Replace the nftables table. Tracked connections are not affected. Raises ServiceError."""
     _nft(rules(wanted))
 
 
@@ -99,12 +99,12 @@ def is_applied() -> bool:
 
 
 def forget_connections(ports: Sequence[int]) -> None:
-    """Make the kernel forget its connections to these ports. Raises ServiceError.
+    """Delete the conntrack entries for these ports. Raises ServiceError.
 
-    Otherwise it would go on sending their packets where the old rules sent them. A client that repeats its
-    call from the same port would ask a dead node for ever.
+    Otherwise the kernel would keep sending their packets where the old rules sent them. A client that repeats
+    its call from the same port would ask a dead node forever.
 
-    The kernel tracks a forgotten connection again from its next packet. If that is an answer, the server
+    The kernel tracks a flushed connection again from its next packet. If that is an answer, the server
     counts as the connection's origin. So both directions are deleted.
     """
     for protocol, port, end in product(_PROTOCOLS, ports, ("dst", "src")):
@@ -158,7 +158,7 @@ def _protection(wanted: Forwarding) -> list[Command]:
 def _serving(wanted: Forwarding, own: str) -> list[Command]:
     """Rules of the lock node: it remembers the forwarder of each connection and of each client.
 
-    So its own calls to a client (GRANTED: a lock that the client waited for is free) take the same way back.
+    So its own calls to a client (GRANTED: a lock that the client waited for is free) take the same route.
     """
     table = [_chain("answers", type="route", hook="output", prio=-150)]
     forwarders = [pnn for pnn in wanted.nodes if pnn != wanted.pnn]
@@ -195,7 +195,7 @@ def _serving(wanted: Forwarding, own: str) -> list[Command]:
 def _forwarding(wanted: Forwarding, lock_address: str) -> list[Command]:
     """Rules of a forwarder.
 
-    Calls from the lock node to a client leave from the address that the client asked.
+    Calls from the lock node to a client leave from the address that the client contacted.
     """
     table = [
         _chain("send_on", type="nat", hook="prerouting", prio=-100),

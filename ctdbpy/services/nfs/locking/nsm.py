@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Tells NFS clients that a lock manager has lost their locks, so that they claim them again.
+"""Tells NFS clients that a lock manager has lost their locks, so that they reclaim them.
 
 A client accepts SM_NOTIFY only from the address that it has mounted, and only with the server name that it
-has mounted. So the notice is sent from each public address, once with the address as the name, and once with
-each name in CTDB_NFS_SERVER_NAMES.
+has mounted. So the notification is sent from each public address, once with the address as the name, and once
+with each name in CTDB_NFS_SERVER_NAMES.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _TRY_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """A notice to a client: the server called `name` has restarted. source: the address to send it from."""
+    """Notifies a client that the server `name` has restarted. source: the address to send it from."""
 
     client: str
     source: str
@@ -34,7 +34,7 @@ class Notice:
 
 
 def notices(clients: Iterable[str], sources: Iterable[str], names: Iterable[str]) -> list[Notice]:
-    """All notices: to each client, from each address of its family, with the address and each name."""
+    """All notifications: to each client, from each address of its family, with the address and each name."""
     others = tuple(names)
     return [
         Notice(client, source, name)
@@ -51,9 +51,9 @@ def state_of(epoch: int) -> int:
 
 
 def send(wanted: list[Notice], epoch: int, *, limit_s: float) -> list[Notice]:
-    """Send all notices again and again until they are answered. Returns those without an answer in time.
+    """Send all notifications and retry until they are answered. Returns those that time out.
 
-    Many are sent at a time, each with a short limit, so that clients that are gone do not delay the others.
+    Many are sent at a time, each with a short timeout, so that clients that are gone do not delay the others.
     """
     deadline_s = time.monotonic() + limit_s
     silent = wanted
@@ -67,9 +67,9 @@ def send(wanted: list[Notice], epoch: int, *, limit_s: float) -> list[Notice]:
 
 
 def _send(notice: Notice, epoch: int, deadline_s: float) -> bool:
-    """Send a notice. Returns whether the client has answered.
+    """Send a notification. Returns whether the client has answered.
 
-    An error answer counts, too: the client has no status monitor, and cannot be told.
+    An error answer counts, too: the client has no status monitor, and cannot be notified.
     """
     now_s = time.monotonic()
     until_s = min(deadline_s, now_s + _TRY_S)

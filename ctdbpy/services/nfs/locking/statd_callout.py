@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Clients that hold locks: recording them, and telling them when their locks are lost."""
+"""Records the NFSv3 clients that hold locks, and notifies them when their locks are lost."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from ctdbpy.services.nfs.shared_state import FORGET_S, Holder, Records
 from ctdbpy.services.runtime import addresses, commands, state
 from ctdbpy.services.runtime.event import Event
 
-#: How long an event waits for clients' answers. A separate process then goes on telling the silent ones.
+#: How long an event waits for clients' answers. A separate process then retries the unanswered ones.
 _FIRST_LIMIT_S: Final = 1.5
 #: The status monitor serves no other client while it waits for this.
 _NOTE_LIMIT_S: Final = 5.0
@@ -31,7 +31,7 @@ _NOTE_LIMIT_S: Final = 5.0
 def run(event: Event) -> None:
     """Handle a call of rpc.statd (`add-client`, `del-client`), or run a process of this package.
 
-    `notify` goes on telling clients after an event; `watch` records clients as they come; `reclaim` extends
+    `notify` keeps notifying clients after an event; `watch` records clients as they come; `reclaim` extends
     grace periods.
     """
     match event.name:
@@ -39,8 +39,8 @@ def run(event: Event) -> None:
             note(event, event.arguments[0])
         case "del-client":
             # Ignored. A server that stops or starts sends this for all clients, just when they have to be
-            # told. A client without locks ignores the notice. Its record is deleted after the next grace
-            # period.
+            # told. A client without locks ignores the notification. Its record is deleted after the next
+            # grace period.
             pass
         case "watch":
             from ctdbpy.services.nfs.locking import client_watch
@@ -66,9 +66,9 @@ def run(event: Event) -> None:
 
 
 def note(event: Event, name: str) -> None:
-    """Record a client before it gets its first lock, so that it is told if this node fails.
+    """Record a client before it gets its first lock, so that it is notified if this node fails.
 
-    If the cluster's database cannot be written now, the client is noted on this node, and the next `monitor`
+    If the cluster's database cannot be written now, the client is saved on this node, and the next `monitor`
     event writes it to the database.
     """
     client = _address(name)
@@ -81,10 +81,10 @@ def note(event: Event, name: str) -> None:
 
 
 def note_watched(event: Event, records: Records, watched: dict[str, float]) -> None:
-    """Record clients that the status monitor watches, unless they are recorded. watched: name -> since when.
+    """Record clients that rpc.statd monitors, unless they are recorded. monitored: name -> since when.
 
-    A client that came during the lock node's current epoch has already claimed its locks. Its record is
-    renewed, so that it is not told to claim them again.
+    A client that came during the lock node's current epoch has already reclaimed its locks. Its record is
+    renewed, so that it is not asked to reclaim them again.
     """
     epoch = records.epoch()
     wanted = []
@@ -104,8 +104,8 @@ def note_watched(event: Event, records: Records, watched: dict[str, float]) -> N
 def carry_over(event: Event, server: Server, records: Records) -> None:
     """Record the clients that only this node knows.
 
-    These are clients that could not be recorded earlier, and watched clients without a record for an address
-    that has come since.
+    These are clients that could not be recorded earlier, and monitored clients without a record for an
+    address that has come since.
     """
     waiting = os.listdir(_waiting(event))
     keys = {holder.key for holder in records.holders()}
@@ -118,9 +118,9 @@ def carry_over(event: Event, server: Server, records: Records) -> None:
 
 
 def forget_nodes(event: Event, records: Records) -> None:
-    """Delete the NFSv4 clients of nodes that were away for FORGET_S.
+    """Delete the NFSv4 clients of nodes that were inactive for RECORD_EXPIRY_S.
 
-    They have claimed their locks elsewhere.
+    They have reclaimed their locks elsewhere.
     """
     away = {pnn for pnn, clients in records.version_4().items() if clients}
     away -= {member.pnn for member in records.members() if member.is_active}
@@ -135,12 +135,12 @@ def forget_nodes(event: Event, records: Records) -> None:
 
 
 def known(event: Event, records: Records) -> list[str]:
-    """Every client that is recorded in the database or noted on this node."""
+    """Every client that is recorded in the database or pending on this node."""
     return sorted({holder.client for holder in records.holders()} | set(os.listdir(_waiting(event))))
 
 
 def drop(event: Event, server: Server, address: str) -> None:
-    """Release the locks held at an address that leaves this node: the address's next node gives them out."""
+    """Release the locks held at an address that leaves this node: the address's next node grants them."""
     with Records(event) as records:
         clients = {holder.client for holder in records.holders() if holder.server == address}
     if clients:
@@ -148,7 +148,7 @@ def drop(event: Event, server: Server, address: str) -> None:
 
 
 def welcome(event: Event, server: Server, hosted: list[str], *, begins_grace: bool) -> None:
-    """Tell the clients of all addresses on this node to claim their locks.
+    """Tell the clients of all addresses on this node to reclaim their locks.
 
     Not only those of new addresses: a client that lost its locks with one address may have had locks at
     another one here, and a restarted server has lost all locks.
@@ -165,13 +165,13 @@ def welcome(event: Event, server: Server, hosted: list[str], *, begins_grace: bo
 def tell(event: Event, clients: Iterable[str], sources: list[str], epoch: int) -> None:
     """Send SM_NOTIFY to clients from these addresses.
 
-    A separate process goes on telling those that are silent.
+    A separate process retries for clients that do not answer.
     """
     wanted = nsm.notices(clients, sources, event.words("CTDB_NFS_SERVER_NAMES"))
     silent = nsm.send(wanted, epoch, limit_s=_FIRST_LIMIT_S)
     if wanted:
-        answered = f"{len(wanted) - len(silent)} of {len(wanted)} notices answered"
-        event.warnings.append(f"clients are told to claim their locks: {answered}")
+        answered = f"{len(wanted) - len(silent)} of {len(wanted)} notifications answered"
+        event.warnings.append(f"notified clients to reclaim their locks: {answered}")
     if silent:
         words = [f"{notice.client}@{notice.source}@{notice.name}" for notice in silent]
         commands.leave_running(

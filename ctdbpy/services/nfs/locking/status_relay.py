@@ -43,7 +43,7 @@ class StatusRelay:
         self._socket.close()
 
     def work(self) -> None:
-        """Relay calls for ever."""
+        """Relay calls forever."""
         while True:
             with suppress(ServiceError, OSError):
                 self.register()

@@ -2,7 +2,7 @@
 """Reads the heartbeats that the nodes of an OCFS2 file system write to its disk.
 
 Each node has one block, and writes it every two seconds. So any host that can read the disk sees which nodes
-live, also without a network, and without taking part in the cluster.
+are alive, even without a network, and without taking part in the cluster.
 
 Source: fs/ocfs2/cluster/ocfs2_heartbeat.h and fs/ocfs2/ocfs2_fs.h of Linux 6.1.
 """
@@ -25,9 +25,9 @@ from typing import Final
 from ctdbpy.errors import HostError
 
 CONFIGFS: Final = Path("/sys/kernel/config")
-#: Nodes write once in this time.
+#: Each node writes its heartbeat at this interval.
 LOOP_S: Final = 2.0
-#: A node that writes nothing for this long is silent, also if its disk is busy.
+#: A node that writes nothing for this long counts as silent, even if its disk is busy.
 PATIENCE_S: Final = 2.5 * LOOP_S
 _LOOK_S: Final = 0.3
 #: Ample for one read; a disk without a path may never answer.
@@ -85,7 +85,7 @@ class Pulse:
 
 
 def watch(region: Region, *, clock: Callable[[], float] = time.monotonic) -> dict[int, Pulse]:
-    """Watch the heartbeats until all nodes have written, or for PATIENCE_S. Raises HostError."""
+    """Watch the heartbeats until all nodes have written, or for SILENCE_TIMEOUT_S. Raises HostError."""
     first = read_beats(region)
     until_s = clock() + PATIENCE_S
     found = {node: Pulse(Life.SILENT if beat.generation else Life.LEFT, beat) for node, beat in first.items()}
@@ -145,14 +145,14 @@ def region_on(device: str) -> Region:
     inode = files.find(_u64(superblock, 0xF0), _HEARTBEAT_FILE)
     extents = files.extents(inode)
     if len(extents) != 1 or extents[0][1] < _NODES_MAX:
-        raise files.damaged("its heartbeat file is not in one piece")
+        raise files.damaged("its heartbeat file is not contiguous")
     start = (extents[0][0] << bits) // sector
     return Region(device, superblock[0x150:0x160].hex().upper(), start, sector, _NODES_MAX)
 
 
 @dataclass(frozen=True, slots=True)
 class _Files:
-    """As much of the file system's format as leads to its heartbeat file."""
+    """Reads just enough of the on-disk format to find the heartbeat file."""
 
     device: str
     block_bits: int
@@ -174,10 +174,10 @@ class _Files:
         return self._inode(found)
 
     def extents(self, inode: bytes) -> list[tuple[int, int]]:
-        """First block and number of blocks of each piece of a file."""
+        """First block and number of blocks of each extent of a file."""
         depth, count, used = struct.unpack_from("<HHH", inode, 0xC0)
         if depth or used > count or 0xD0 + 16 * used > len(inode):
-            raise self.damaged("a system file is in too many pieces")
+            raise self.damaged("a system file has too many extents")
         found = []
         for record in range(0xD0, 0xD0 + 16 * used, 16):
             clusters = _u16(inode, record + 4)
@@ -185,7 +185,7 @@ class _Files:
         return found
 
     def damaged(self, why: str) -> HostError:
-        return HostError(f"cannot find heartbeats on '{self.device}': {why}; does fsck.ocfs2 find mistakes?")
+        return HostError(f"cannot find heartbeats on '{self.device}': {why}; does fsck.ocfs2 find errors?")
 
     def _inode(self, number: int) -> bytes:
         block = self._block(number)
@@ -211,10 +211,9 @@ def _entry(directory: bytes, name: bytes) -> int:
 
 
 def _read(device: str, block_bytes: int, first: int, count: int) -> bytes:
-    """Read blocks from the disk itself, past this host's cache.
+    """Read blocks with direct I/O, bypassing the page cache.
 
-    In a process of its own: the kernel may never come back from a read, and then nothing can end that
-    process.
+    A child process does it, because a read may hang in the kernel forever and cannot be killed.
     """
     argv = ["dd", f"if={device}", f"bs={block_bytes}", f"skip={first}", f"count={count}", "status=none"]
     if stat.S_ISBLK(_mode(device)):

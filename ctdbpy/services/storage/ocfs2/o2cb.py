@@ -28,11 +28,11 @@ _OWN: Final = "o2cb"
 
 
 def load(stack: str) -> None:
-    """Load what the stack needs into the kernel. Raises HostError."""
+    """Load the stack's kernel modules, and mount its pseudo file systems. Raises HostError."""
     _mount("configfs", CONFIGFS)
     if not _STACK.exists():
         _run("load the cluster stack", ["modprobe", "ocfs2_stackglue"])
-    # All stacks but OCFS2's own one are driven by a program.
+    # All stacks but OCFS2's own one are driven from user space.
     plugin = _OWN if stack == _OWN else "user"
     if plugin not in _read(_PLUGINS).split():
         _run("load the cluster stack", ["modprobe", f"ocfs2_stack_{plugin}"])
@@ -42,7 +42,7 @@ def load(stack: str) -> None:
 
 
 def start(cluster: str, attributes: Mapping[str, int], *, is_global: bool) -> None:
-    """Tell the kernel about the nodes and limits of a cluster. With global heartbeats, begin them.
+    """Register a cluster's nodes and timeouts in the kernel. With global heartbeats, start them.
 
     attributes: names below the cluster in configfs, and their values. Raises HostError.
     """
@@ -58,12 +58,12 @@ def start(cluster: str, attributes: Mapping[str, int], *, is_global: bool) -> No
             subprocess.run(["o2cb", "unregister-cluster", cluster], capture_output=True, timeout=_LIMIT_S)
         raise
     if (monitor := shutil.which("o2hbmonitor")) is not None:
-        # It writes a line to the system's log when heartbeats become slow. A second copy ends by itself.
+        # It writes a line to the system's log when heartbeats become slow. A second instance exits by itself.
         subprocess.run([monitor], capture_output=True, timeout=_LIMIT_S)
 
 
 def stop(cluster: str, *, is_global: bool) -> None:
-    """Make the kernel forget a cluster. Raises HostError, also if a file system still uses it."""
+    """Unregister a cluster from the kernel. Raises HostError, even if a file system still uses it."""
     if is_global:
         _run("end the heartbeats", ["o2cb", "stop-heartbeat", cluster])
     for uuid in heartbeats(cluster):
@@ -94,12 +94,12 @@ def heartbeats(cluster: str) -> list[str]:
 
 
 def attributes(cluster: str, names: Iterable[str]) -> dict[str, str]:
-    """What the kernel uses now, "" for what it does not know."""
+    """The current values in configfs, "" for unknown attributes."""
     return {name: _read(CONFIGFS / "cluster" / cluster / name) for name in names}
 
 
 def _in_order(place: Path, wanted: Mapping[str, int]) -> list[tuple[str, int]]:
-    """The values that differ. Connections must never be idle for a shorter time than packets may be apart."""
+    """The changed values, ordered so that the idle timeout always stays above the keepalive delay."""
     changed = [(name, value) for name, value in wanted.items() if _read(place / name) != str(value)]
     idle = _read(place / "idle_timeout_ms")
     keepalive = wanted.get("keepalive_delay_ms", 0)
