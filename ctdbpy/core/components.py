@@ -83,8 +83,8 @@ class _Machine(Protocol):
 class Components:
     """All components of a node. Handlers of controls work with this object.
 
-    Components talk in two ways: they call what their constructor was given here, and they read facts in
-    `State`. A lambda stands for a component that is made later.
+    Components interact in two ways: they call the dependencies that their constructors get here, and they
+    read shared facts in `State`. A lambda refers to a component that is created later.
     """
 
     def __init__(self, state: State) -> None:
@@ -238,7 +238,7 @@ class Components:
         return self.addresses.is_releasing
 
     async def reload_nodes(self) -> str:
-        """Use the nodes that the files list now. Returns why not, or ""."""
+        """Reload the list of nodes from the configuration. Returns an error, or ""."""
         read = await self.links.read_file()
         reason = read.error or self.links.reload(read)
         if not reason:
@@ -271,7 +271,7 @@ class Components:
         return woke
 
     def settle(self) -> None:
-        """Let each component react to changed facts. It may change more: repeat until all is quiet."""
+        """Let each component react to changed facts. The caller repeats this until nothing changes."""
         # First, because the node that takes over these addresses waits only briefly until they are dropped
         # here.
         self.addresses.settle()

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 
 def earliest(*moments_s: float | None) -> float | None:
-    """The first of these moments, None if no timer is set."""
+    """The earliest of these deadlines, None if no timer is set."""
     # Each step of the core asks this many times. A loop is quicker than `min` over a generator.
     first_s = None
     for each_s in moments_s:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How the effects of a step are carried out, in the daemon and in the simulator alike.
+"""How the effects of a step are executed, in the daemon and in the simulator alike.
 
-`carry_out` takes one effect and calls the record engine or the host. The daemon and the simulator each bring
-a `Host`. mypy reports a host that lacks a method, and an effect that has no branch here.
+`carry_out` takes one effect and calls the record engine or the host. The daemon and the simulator each
+implement a `Host`. mypy reports a host that lacks a method, and an effect that has no branch here.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ctdbpy.core import effects
 
 
 class Engine(Protocol):
-    """The part of the record engine that sends packets and ends clients."""
+    """The part of the record engine that sends packets and disconnects clients."""
 
     def reply_client(self, client_id: int, reqid: int, status: int, data: bytes, error: str) -> None: ...
 
@@ -39,7 +39,7 @@ class Host(Protocol):
 
     @property
     def version(self) -> int:
-        """What keepalives say: (major << 16) | minor."""
+        """The version in keepalives: (major << 16) | minor."""
 
     def log(self, level: int, text: str) -> None: ...
 
@@ -115,7 +115,7 @@ class Host(Protocol):
 
 
 def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
-    """Do what one effect says."""
+    """Execute one effect."""
     match effect:
         case effects.ReplyToClient(client_id, reqid, status, data, error):
             engine.reply_client(client_id, reqid, status, data, _sendable(error))

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What a node wants done: the effects that `Node.step` returns, in order.
+"""Effects: the I/O requests that `Node.step` returns.
 
-Names are imperatives. The caller carries effects out in the given order, before it gives the next input. None
+Names are imperatives. The caller executes effects in the given order, before it gives the next input. None
 of them returns a result. If there is one, it comes back as an input, which the effect's docstring names.
 """
 
@@ -37,7 +37,7 @@ class Log:
 
 @dataclass(frozen=True, slots=True)
 class Defect:
-    """A control or message met a defect in this program. It was refused, and the node goes on.
+    """A control or message triggered a bug. It was refused, and the node keeps running.
 
     what: says what was sent. The daemon logs it with the traceback; tests and the simulator raise `error`.
     """
@@ -170,8 +170,8 @@ class JobKind(Enum):
                                               or that buffer, to a new TDB file on disk
     CHECK       -                             -      tdb_check of the file
     VACUUM_SCAN -                             parts: rec_data (key, header) of empty records owned here
-    FREE_AREAS  -                             last: u32 free areas in the file, neighbours made one
-    REPACK      -                             -      write the file anew without them, if that takes no time
+    FREE_AREAS  -                             last: u32 free areas in the file, adjacent ones merged
+    REPACK      -                             -      rewrite the file without them, if that is quick
     """
 
     UPDATE = "update"
@@ -219,7 +219,7 @@ class StopJob:
 
 @dataclass(frozen=True, slots=True)
 class HoldJob:
-    """Make a job stop producing records (`held`) because their reader is behind, or let it go on."""
+    """Pause a job (`held`) because the reader of its records is behind, or resume it."""
 
     job_id: int
     held: bool
@@ -243,7 +243,7 @@ class KeepHistory:
 
 @dataclass(frozen=True, slots=True)
 class ListKeptCopies:
-    """Look for kept copies of databases; `inputs.KeptCopiesListed` with this id answers.
+    """List the database copies that recoveries set aside; `inputs.KeptCopiesListed` with this id answers.
 
     dismiss: first dismiss those of the database with this name; "" means all.
     """
@@ -262,7 +262,7 @@ class ReadNodes:
 
 @dataclass(frozen=True, slots=True)
 class KeepAgreement:
-    """Write this text to disk for the next start.
+    """Write the quorum configuration to disk for the next start.
 
     `inputs.AgreementKept` with this id answers when it is there.
     """
@@ -284,7 +284,7 @@ class GiveKeys:
 
 @dataclass(frozen=True, slots=True)
 class ChangeKeys:
-    """Keep these cluster keys, in this order; `inputs.KeysChanged` answers.
+    """Store these cluster keys, in this order; `inputs.KeysChanged` answers.
 
     text: A key file from another node, with the keys that this node does not have yet.
     """
@@ -296,7 +296,7 @@ class ChangeKeys:
 
 @dataclass(frozen=True, slots=True)
 class RenewLink:
-    """Replace the connection to a node by one with the present key; `inputs.LinkRenewed` answers."""
+    """Replace the connection to a node by one with the current key; `inputs.LinkRenewed` answers."""
 
     renew_id: int
     pnn: int
@@ -321,10 +321,10 @@ class LookAtConfiguration:
     """Compare how the node runs with its files, or with a cluster file. `inputs.ConfigurationSeen` answers.
 
     action, text, replaces: as in the request (`wire.extensions.ConfigurationRequest`).
-    is_trusted: a program on this host asks, or a node over a secure link. Others may not change which
+    is_trusted: a client on this host asks, or a node over a secure link. Others may not change which
         programs run as root here.
-    unheard: connected nodes from which no heartbeats arrive.
-    step: if given, take this step of a trial with the files instead.
+    without_heartbeats: connected nodes from which no heartbeats arrive.
+    step: if given, apply this commit-confirm step to the files instead.
     The other fields say how the node runs now, which may have changed since its start.
     """
 
@@ -344,7 +344,7 @@ class LookAtConfiguration:
 
 @dataclass(frozen=True, slots=True)
 class LookAtScripts:
-    """Find out how an event's scripts ended when it last ran. `inputs.ScriptsSeen` answers."""
+    """Get the script results of an event's last run. `inputs.ScriptsSeen` answers."""
 
     look_id: int
     event: str
@@ -359,7 +359,7 @@ class SetLogLevel:
 
 @dataclass(frozen=True, slots=True)
 class SendKeepalive:
-    """Send one keepalive to a connected node. Nodes without a guard need it to know that this one lives."""
+    """Send one keepalive to a connected node. ctdbd has no other way to see that this node is alive."""
 
     pnn: int
     uptime_s: int
@@ -367,14 +367,14 @@ class SendKeepalive:
 
 @dataclass(frozen=True, slots=True)
 class UpdateGuard:
-    """What the guard has to know from now on; sent whenever something in it changes.
+    """New parameters for the guard, the process that exchanges heartbeats and computes the lease.
 
-    needed: How many other nodes have to confirm that they hear this one.
+    needed: How many other nodes have to acknowledge this node's heartbeats.
     leader: The node that has to be among them. NOBODY if none has to: this node leads, or needs no lease.
-    linked: Nodes to which the guard confirms that it hears them. It tells all others that they are left out.
-    still: Every database of this node is frozen, and it answers for no public address.
-    keeps: Public addresses need `needed` confirmations, but not the leader's.
-    far: Nodes of other sites: pnn, milliseconds of extra time, whether the node gets leases from this one.
+    linked: Nodes whose heartbeats the guard acknowledges. It tells all others that they are excluded.
+    quiesced: Every database of this node is frozen, and it answers for no public address.
+    keeps_addresses: Public addresses need `needed` confirmations, but not the leader's.
+    remote_peers: Nodes of other sites: pnn, extra timeout in ms, whether the node gets leases from this one.
         Their confirmations do not count for `needed`.
     """
 
@@ -391,8 +391,8 @@ class UpdateGuard:
 class TakeLock:
     """Try to take the cluster lock. `inputs.LockAnswered` with this number answers; `LockLost` may follow.
 
-    only_look: Only see whether another node holds the lock. HELD then means that it was free, and it is given
-    back at once.
+    probe_only: Only check whether another node holds the lock. HELD then means that it was free, and it is
+    released at once.
     """
 
     attempt: int
@@ -409,14 +409,14 @@ class WriteLockValue:
 
 @dataclass(frozen=True, slots=True)
 class DropLock:
-    """Give the cluster lock back, or end the attempt to take it. No input about this attempt may follow."""
+    """Release the cluster lock, or abort the attempt to take it. No input about this attempt may follow."""
 
     attempt: int
 
 
 @dataclass(frozen=True, slots=True)
 class Fence:
-    """Have a fence device switch a node off. `inputs.Fenced` answers.
+    """Fence a node with one of its devices. `inputs.Fenced` answers.
 
     attempt: 0 uses the node's first device, 1 the next one, and so on. After the last comes the first again.
     storage_addresses: as in `ReleaseNode`.
@@ -463,7 +463,7 @@ class DisconnectStorage:
 class ReleaseNode:
     """Have the storage driver release a lost node. Each member does so at its leader's request.
 
-    storage_addresses: by these the file system knows that node; empty if the node has not told them.
+    storage_addresses: that node's addresses in the storage network; empty if it has not reported them.
     """
 
     pnn: int
@@ -474,15 +474,15 @@ class ReleaseNode:
 
 @dataclass(frozen=True, slots=True)
 class ProbeStorage:
-    """Have the storage driver try this host's mounts. `inputs.StorageProbed` answers."""
+    """Have the storage driver probe this host's mounts. `inputs.StorageProbed` answers."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunEvent:
     """Run an event's scripts one after the other, by name. `inputs.EventEnded` with this id answers.
 
-    Events run one at a time, in the given order. Only `monitor` gives way: it ends when another event comes,
-    and does not begin while one runs.
+    Events run one at a time, in the given order. Only `monitor` is preempted: it is cancelled when another
+    event comes, and does not begin while one runs.
     """
 
     event_id: int
@@ -493,17 +493,17 @@ class RunEvent:
 
 @dataclass(frozen=True, slots=True)
 class StopEvent:
-    """End an event's scripts, or do not start them. `inputs.EventEnded` then says that it was cancelled."""
+    """Kill an event's scripts, or do not start them. `inputs.EventEnded` then says that it was cancelled."""
 
     event_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class TellAdministrator:
-    """Run the administrator's notify.sh with this word.
+    """Run the administrator's notify.sh with this event.
 
-    The words init, setup, startup, healthy and unhealthy are about this node, node-up and node-down about
-    another one. facts: variables for the script's environment.
+    The events init, setup, startup, healthy and unhealthy are about this node, node-up and node-down about
+    another one. environment: variables for the script.
     """
 
     word: str
@@ -512,10 +512,10 @@ class TellAdministrator:
 
 @dataclass(frozen=True, slots=True)
 class PutAddress:
-    """Put an address on this interface, and take it from all others. `inputs.AddressDone` answers.
+    """Add an address to this interface, and remove it from all others. `inputs.AddressDone` answers.
 
     The address must be usable at once, IPv6 too. If it is there already, nothing changes. Operations on one
-    address are carried out in order.
+    address are executed in order.
     """
 
     deed_id: int
@@ -526,7 +526,7 @@ class PutAddress:
 
 @dataclass(frozen=True, slots=True)
 class RemoveAddress:
-    """Take an address from an interface ("": from all) and end its connections. `inputs.AddressDone` answers.
+    """Remove an address from an interface ("": all) and reset its connections. `inputs.AddressDone` answers.
 
     Also stop announcing it. If no interface has it, nothing changes. If another interface still has it, its
     connections stay. `prefix` is for the log only: the address is removed with any prefix.
@@ -540,7 +540,7 @@ class RemoveAddress:
 
 @dataclass(frozen=True, slots=True)
 class HoldAnswers:
-    """Let programs finish the requests of an address's clients at these ports, but hold the answers back.
+    """Let servers finish the pending requests at this address and these ports, but hold their replies back.
 
     Refuse new connections there. `inputs.AddressDone` answers, after 2 s at the latest.
     """
@@ -552,7 +552,7 @@ class HoldAnswers:
 
 @dataclass(frozen=True, slots=True)
 class PartFromClients:
-    """After `HoldAnswers`: send the answers once programs have closed their connections.
+    """After `HoldAnswers`: send the replies once the servers have closed their connections.
 
     So each client gets its answer together with the end of its connection, and has nothing to repeat.
     `inputs.AddressDone` answers this effect.
@@ -596,7 +596,7 @@ class ResumeAddresses:
 
 @dataclass(frozen=True, slots=True)
 class PausePrograms:
-    """Keep exactly these processes from running. They continue when the daemon ends."""
+    """Pause exactly these processes. They continue when the daemon exits."""
 
     pids: tuple[int, ...]
 
@@ -624,7 +624,7 @@ class Exit:
     reason: str
 
 
-#: What the process that moves addresses does.
+#: The effects that the address helper executes.
 AddressEffect = (
     PutAddress
     | RemoveAddress

@@ -24,7 +24,7 @@ class Started:
 
 @dataclass(frozen=True, slots=True)
 class TimeElapsed:
-    """The time that `Node.deadline_s` named has come. An early one does no harm."""
+    """`Node.deadline_s` has been reached. An early one does no harm."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,9 +36,9 @@ class ClockSet:
 
 @dataclass(frozen=True, slots=True)
 class ClientConnected:
-    """A local program has connected to the Unix socket. The kernel has told its pid and uid.
+    """A local client has connected to the Unix socket. Its pid and uid come from the kernel.
 
-    program: The program's name and the uid of the login that runs it, for people.
+    program: The program's name and the uid of the login that runs it, for logs.
     """
 
     client_id: int
@@ -49,7 +49,7 @@ class ClientConnected:
 
 @dataclass(frozen=True, slots=True)
 class ClientGone:
-    """A local program's connection has ended."""
+    """A local client's connection has ended."""
 
     client_id: int
     reason: str
@@ -57,7 +57,7 @@ class ClientGone:
 
 @dataclass(frozen=True, slots=True)
 class ClientControlArrived:
-    """A local program has sent a control, for this node or for others."""
+    """A local client has sent a control, for this node or for others."""
 
     client_id: int
     control: ReqControl
@@ -105,7 +105,7 @@ class LinkDown:
 
 @dataclass(frozen=True, slots=True)
 class LinksSeen:
-    """It has changed which links are secure, or what this node asks of its links."""
+    """The TLS state of a link, or the setting `link security`, has changed."""
 
     states: LinkStates
 
@@ -197,7 +197,7 @@ class NodesRead:
     """The nodes file was read (`effects.ReadNodes`). If that failed, `error` says why and `nodes` is empty.
 
     quorum: The quorum that the settings ask for with these nodes. None: no change.
-    fences: Whether there are fence devices. None: no change.
+    has_fence_devices: Whether there are fence devices. None: no change.
     """
 
     read_id: int
@@ -209,7 +209,7 @@ class NodesRead:
 
 @dataclass(frozen=True, slots=True)
 class AgreementKept:
-    """An agreement is on disk (`effects.KeepAgreement`). If writing failed, `error` says why."""
+    """A quorum config is on disk (`effects.KeepAgreement`). If writing failed, `error` says why."""
 
     keep_id: int
     error: str = ""
@@ -297,7 +297,7 @@ class ConfigurationSeen:
     """How the node would run (`effects.LookAtConfiguration`). `report` is a packed ConfigurationReport.
 
     names: By pnn: node names of a configuration file that was stored now. None: no file was stored.
-    mistakes: Those of that file. Only one that was put back by a rollback can have any.
+    errors: Those of that file. Only a file that was restored by a rollback can have any.
     """
 
     look_id: int
@@ -319,9 +319,9 @@ class ScriptsSeen:
 
 @dataclass(frozen=True, slots=True)
 class RecordsComplained:
-    """The record engine has met a problem that only the core can decide on.
+    """The record engine reports a fault that the core has to handle.
 
-    what: `dmaster`: a node gave away a record that it did not own, so a recovery is needed. `unstorable`:
+    kind: `dmaster`: a node gave away a record that it did not own, so a recovery is needed. `unstorable`:
     libtdb cannot store records. `slow`: something took longer than LogLatencyMs; the text says what it was
     (`call` or `lock`), and how many microseconds it took. Anything else is only logged.
     """
@@ -344,9 +344,9 @@ class PeerState(Enum):
 
     UNKNOWN  no heartbeat since its link came up: the node has no guard, or a port is blocked
     LIVE     heartbeats arrive, and its daemon makes progress
-    STILL    it reports that its databases are frozen and that it has no public address
+    QUIESCED it reports that its databases are frozen and that it has no public address
     STALLED  its guard is alive, but its daemon has made no progress for StallLimit
-    GONE     its guard reports that its daemon has ended
+    GONE     its guard reports that its daemon has exited
     SILENT   no heartbeat for HeartbeatLimit intervals
     """
 
@@ -381,7 +381,7 @@ class HeartbeatsBlocked:
 
 @dataclass(frozen=True, slots=True)
 class MtuFaultSeen:
-    """Large packets between a node and this one are lost, so they get no link. None: that is over."""
+    """Large packets between a node and this one are lost, so they get no link. None: it is fixed."""
 
     pnn: int
     fault: MtuFault | None
@@ -389,7 +389,7 @@ class MtuFaultSeen:
 
 @dataclass(frozen=True, slots=True)
 class SignaturesSeen:
-    """A node signs its heartbeats from now on, or does not. Only told if this node has a cluster key."""
+    """A node signs its heartbeats from now on, or does not. Only reported if this node has a cluster key."""
 
     pnn: int
     is_signed: bool
@@ -397,7 +397,7 @@ class SignaturesSeen:
 
 @dataclass(frozen=True, slots=True)
 class HeartbeatsRefused:
-    """The guard has refused heartbeats, `count` so far.
+    """The guard has rejected heartbeats, `count` so far.
 
     source: The node that they are from, or seem to be; or the address of a host that is no node.
     reason: `unsigned`, `foreign` (signed with an unknown key), `forged` (with a wrong signature), `old`
@@ -411,9 +411,10 @@ class HeartbeatsRefused:
 
 @dataclass(frozen=True, slots=True)
 class LeaseLost:
-    """Too few nodes confirm that they hear this one, or its leader does not. Others may go on without it.
+    """Too few nodes acknowledge this node's heartbeats, or its leader does not.
 
-    The engine already holds calls back. `text` says which nodes do not confirm, and since when. It is "" if
+    Others may continue without it.
+    The engine already holds calls back. `text` says which nodes are missing, and since when. It is "" if
     the engine noticed the end of the lease before the guard reported it.
     """
 
@@ -422,12 +423,12 @@ class LeaseLost:
 
 @dataclass(frozen=True, slots=True)
 class LeaseHeld:
-    """Enough nodes confirm again that they hear this one, including its leader if another node leads."""
+    """Enough nodes acknowledge this node's heartbeats again, including its leader."""
 
 
 @dataclass(frozen=True, slots=True)
 class Paused:
-    """This host, or its guard, was paused for so long. What the node knows is that old."""
+    """This host, or its guard, was paused for this long, so the node's state is stale."""
 
     seconds: float
 
@@ -483,9 +484,9 @@ class LockStalled:
 
 @dataclass(frozen=True, slots=True)
 class Fenced:
-    """A node is certainly switched off (`effects.Fence`). If `error` is set, that is not known.
+    """A node is confirmed to be fenced (`effects.Fence`). If `error` is set, that is not known.
 
-    by: The device that was used. says: what it has confirmed. is_last: the node has no further device.
+    confirmation: what `device` has confirmed. is_last: the node has no further device.
     keeps_running: the device has only stopped the node's writes, so its heartbeats may still arrive.
     """
 
@@ -527,8 +528,8 @@ class FenceChecked:
 class StoragePrepared:
     """The state of the storage driver has changed.
 
-    addresses: by these the file system knows this host. error: why the driver could not release a node.
-    cost: why the file system will delay a failover as it is configured.
+    addresses: this host's storage addresses. error: why the driver could not release a node.
+    delay_reason: why the file system will delay a failover as it is configured.
     """
 
     addresses: tuple[str, ...] = ()
@@ -555,7 +556,7 @@ class StorageProbed:
 
 
 class DiskState(Enum):
-    """This node's way to the shared disk of the disk heartbeat.
+    """This node's path to the shared disk of the disk heartbeat.
 
     WORKS  it answers
     SLOW   it has not answered for some seconds
@@ -572,8 +573,8 @@ class DiskSight(Enum):
 
     UNKNOWN  nothing yet, or not long enough to judge
     ALIVE    it runs
-    STILL    it runs, and has given up its records and addresses
-    GONE     its daemon has ended
+    QUIESCED it runs, and has given up its records and addresses
+    GONE     its daemon has exited
     SILENT   nothing any more
     """
 
@@ -586,7 +587,7 @@ class DiskSight(Enum):
 
 @dataclass(frozen=True, slots=True)
 class DiskChanged:
-    """This node's way to the shared disk has changed. `text` names the disk, and what is wrong with it."""
+    """This node's path to the shared disk has changed. `text` names the disk, and what is wrong with it."""
 
     state: DiskState
     text: str = ""
@@ -594,7 +595,7 @@ class DiskChanged:
 
 @dataclass(frozen=True, slots=True)
 class DiskSeen:
-    """Another node writes something else to the shared disk than before."""
+    """Another node's state in the disk heartbeat has changed."""
 
     pnn: int
     sight: DiskSight
@@ -605,8 +606,8 @@ class EventEnded:
     """The scripts of an event (`effects.RunEvent`) have run: all, or up to the first that failed.
 
     status: 0 if none failed, ENOEXEC if one failed, ETIMEDOUT if they took too long, ECANCELED if the event
-    gave way or was stopped, another errno if the event could not run.
-    text: What failed, and in which script. With status 0: enabled scripts that were left out, if any.
+    was preempted or was stopped, another errno if the event could not run.
+    text: What failed, and in which script. With status 0: enabled scripts that were excluded, if any.
     is_empty: No script is enabled, so none has run.
     has_nfs: A script for NFS has run.
     """
@@ -648,7 +649,7 @@ class ConnectionsEnded:
 
 @dataclass(frozen=True, slots=True)
 class LinkState:
-    """An interface of this host. `is_up`: it is switched on and has a carrier."""
+    """An interface of this host. `is_up`: it is up and has a carrier."""
 
     name: str
     is_up: bool
@@ -678,7 +679,7 @@ class HostSeen:
 class RivalSeen:
     """Another machine answers for an address that this host has.
 
-    An empty `hardware_address`: not any more.
+    `hardware_address` is empty when the conflict is over.
     """
 
     address: str

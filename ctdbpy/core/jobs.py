@@ -14,7 +14,7 @@ from ctdbpy.core.state import State
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a job ended: status 0, or a positive errno and `error` in words.
+    """How a job ended: status 0, or a positive errno and a message in `error`.
 
     `data` is that of its last answer.
     """

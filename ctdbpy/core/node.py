@@ -93,7 +93,7 @@ from ctdbpy.wire.buffers import Buffer
 from ctdbpy.wire.constants import RecoveryMode, RunState
 from ctdbpy.wire.controls import CONTROLS, Control, decode_request
 
-#: Inputs that can be dropped if they meet a defect: other programs send them, or they come again after the
+#: Inputs that can be dropped if they trigger a bug: other programs send them, or they come again after the
 #: next change. Any other input answers a procedure, which would wait for ever.
 _REFUSABLE: Final = (
     ClientControlArrived,
@@ -103,10 +103,10 @@ _REFUSABLE: Final = (
     RecordsComplained,
     HostSeen,
 )
-#: How much of the data that met a defect is logged.
+#: How much of the data that triggered a bug is logged.
 _SHOWN_BYTES: Final = 256
 
-#: Rounds of `_settle` in one step. Components that need more keep changing each other's facts: a defect.
+#: Rounds of `_settle` in one step. Components that need more keep changing each other's facts: a bug.
 _ROUNDS_MAX: Final = 1000
 
 
@@ -119,7 +119,7 @@ class Node:
         self._has_started = False
         #: Links and elections have begun. Before that, components need not look at each other's facts.
         self._has_joined = False
-        #: A defect may have left a change half done, so the facts are checked at the end of the step.
+        #: A bug may have left a change half done, so the facts are checked at the end of the step.
         self._is_in_doubt = False
         #: Components have not yet seen what the last routine steps have changed.
         self._is_unsettled = False
@@ -134,7 +134,7 @@ class Node:
     def step(self, now_s: float, happened: Input) -> list[Effect]:
         """Run the timers that are due, then handle one input. Returns the effects, in order.
 
-        Any exception means that the node cannot go on: end the process and start it anew.
+        Any exception means that the node cannot continue: restart the process.
         """
         state = self.state
         state.now_s = now_s
@@ -165,7 +165,7 @@ class Node:
             self._deadline_s = self.components.deadline_s
         effects, state.effects = state.effects, []
         if self._is_in_doubt:
-            # If facts contradict each other, this raises AssertionError, and the process ends.
+            # If facts contradict each other, this raises AssertionError, and the process exits.
             self._is_in_doubt = False
             self.validate()
         return effects
@@ -386,7 +386,7 @@ class Node:
         state.emit(NotifyServiceManager("first recovery", True))
 
     async def _passes(self, event: str) -> bool:
-        """Run an event that has to succeed. Returns False if the node ends."""
+        """Run an event that has to succeed. Returns False if the node exits."""
         state = self.state
         result = await self.components.events.run(event)
         if state.runstate is RunState.SHUTDOWN:
@@ -429,7 +429,7 @@ class Node:
     # -- serving ----------------------------------------------------------------------------------
 
     def _settle(self) -> None:
-        """Serve controls, run procedures and show components the new facts, until nothing is left to do."""
+        """Serve controls, run procedures and reconcile all components, until nothing is left to do."""
         if not self._has_started:
             return
         self._is_unsettled = False
@@ -491,10 +491,12 @@ class Node:
         self._answer(request, reply)
 
     def _refuse_defect(self, request: Request, error: Exception) -> Reply:
-        """Refuse a control that has met a defect. The node itself goes on."""
+        """Refuse a control that has triggered a bug. The node itself continues."""
         control = request.control
         self._note_defect(f"{_asker(request)} sent control {control.opcode}{_shown(control.data)}", error)
-        return refuse(f"control {control.opcode} met a defect in node {self.state.pnn}; see its log")
+        return refuse(
+            f"control {control.opcode} caused an internal error in node {self.state.pnn}; see its log"
+        )
 
     def _answer(self, request: Request, reply: Reply) -> None:
         if reply.error:
@@ -528,7 +530,7 @@ def _asker(request: Request) -> str:
 
 
 def _told(happened: Input) -> str:
-    """What was sent, in the form that helps to repeat the defect."""
+    """What was sent, in the form that helps to reproduce the bug."""
     match happened:
         case MessageArrived(pnn, srvid, data):
             return f"node {pnn} sent message {srvid:#x}{_shown(data)}"

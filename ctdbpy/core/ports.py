@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The record engine, as the core sees it. It answers the core's questions at once.
+"""The record engine, as the core sees it. All calls are synchronous.
 
 The engine handles databases, ownership of records, srvids and counters. It decides nothing about the cluster.
 The simulator uses the same compiled engine, so `Node.step` still depends on its inputs alone. No method here
@@ -12,7 +12,7 @@ from typing import Protocol
 
 
 class Busy(Exception):
-    """The chain lock of the record is taken. Ask again soon."""
+    """The chain lock of the record is held. Retry soon."""
 
 
 class Records(Protocol):
@@ -74,7 +74,7 @@ class Records(Protocol):
         """The flags with which clients have to open the file with libtdb (DB_OPEN_FLAGS)."""
 
     def set_db_flags(self, db_id: int, flags: int) -> None:
-        """Switch on sticky records or read-only copies (`DbFlag`).
+        """Enable sticky records or read-only copies (`DbFlag`).
 
         Raises StoreError if a file cannot be opened.
         """
@@ -89,7 +89,7 @@ class Records(Protocol):
         """
 
     def fetch(self, db_id: int, key: bytes) -> bytes | None:
-        """The stored record with its header, or None. Raises Busy if its chain is locked."""
+        """The stored record with its header, or None. Raises RecordLocked if its chain is locked."""
 
     def set_push_targets(self, pnns: tuple[int, ...], older: tuple[int, ...]) -> None:
         """Set the other nodes that a push waits for. `older`: those that do not know PUSH_RECORD_STORE."""
@@ -109,7 +109,7 @@ class Records(Protocol):
         """Queue an empty record for deletion. header: the 24 bytes that it must still have then."""
 
     def lmaster_of(self, key: bytes) -> int:
-        """The lmaster of a key by the present map; -1 if the map is empty."""
+        """The lmaster of a key by the current map; -1 if the map is empty."""
 
     def count_deletions(self, db_id: int) -> int:
         """The number of records that are queued for deletion."""
@@ -145,17 +145,20 @@ class Records(Protocol):
         """Count a finished vacuum run of this database."""
 
     def revoked(self, db_id: int, key: bytes, good: bool) -> None:
-        """Answer to `inputs.RevokeWanted`. good: all read-only copies of the record have been taken back."""
+        """Answer to `inputs.RevokeWanted`. succeeded: all read-only copies are revoked."""
 
     # -- links -----------------------------------------------------------------------
 
     def packets_from(self, pnn: int) -> int:
-        """Number of packets from a node on its present link. A node is silent while this does not change."""
+        """Number of packets from a node on its current link. A node is silent while this does not change."""
 
     # -- clients and messages ------------------------------------------------------
 
     def register_srvid(self, client_id: int, srvid: int) -> None:
-        """Deliver messages for this srvid to the client, too. Each registration has to be ended by itself."""
+        """Deliver messages for this srvid to the client, too.
+
+        Each registration has to be removed separately.
+        """
 
     def deregister_srvid(self, client_id: int, srvid: int) -> bool:
         """End one registration. Returns False if there was none."""

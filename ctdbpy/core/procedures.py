@@ -21,7 +21,7 @@ class Cancelled(BaseException):
 
 
 class Promise(Generic[T]):
-    """A value that comes later, once. A procedure that awaits it goes on when it is there."""
+    """A future: a value that is set once, later. A procedure that awaits it then resumes."""
 
     __slots__ = ("_error", "_value", "_waiters", "done")
 
@@ -75,20 +75,20 @@ class Promise(Generic[T]):
 
 
 class Pending(Generic[T]):
-    """Questions to the daemon that are not answered yet. An answer carries the number of its question."""
+    """Requests to the daemon that await an answer. An answer carries the id of its request."""
 
     def __init__(self) -> None:
         self._promises: dict[int, Promise[T]] = {}
         self._last = 0
 
     def new(self) -> tuple[int, Promise[T]]:
-        """The number for a new question, and the promise of its answer."""
+        """The id for a new request, and the promise of its answer."""
         self._last += 1
         promise = self._promises[self._last] = Promise()
         return self._last, promise
 
     def resolve(self, number: int, answer: T) -> None:
-        """Keep the promise. A second answer is ignored."""
+        """Resolve the request's promise. A second answer is ignored."""
         promise = self._promises.pop(number, None)
         if promise is not None:
             promise.resolve(answer)
@@ -199,7 +199,7 @@ class Runner:
             self._ready.popitem(last=False)[0].advance()
 
     async def gather(self, name: str, coros: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
-        """Run procedures side by side and return their results in order.
+        """Run procedures concurrently and return their results in order.
 
         If one fails, or the caller is cancelled, the others are cancelled.
         """

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What nodes need in order to serve: the rule in force and, during a change, also the next one.
+"""The quorum configuration: the rule in force and, during a change, the next one (Raft's joint consensus).
 
-This module only calculates. `membership.agreements` keeps a node's agreement, `leader.agreeing` changes it.
+This module only calculates. `membership.quorum_config` stores the configuration, `recovery.joint_quorum`
+changes it.
 
 Source: docs/decisions/011.
 """
@@ -14,10 +15,10 @@ from enum import Enum
 from functools import cached_property
 from typing import Final, Self
 
-#: Feature: the node takes part in agreements on what nodes need in order to serve.
+#: Feature: the node supports quorum configurations.
 AGREES: Final = "agreements"
 
-#: In the text of an agreement: separates the rule in force from the next one.
+#: In the text of a quorum config: separates the rule in force from the next one.
 _COMING: Final = " > "
 
 
@@ -91,8 +92,8 @@ _MEMBERS_MAX: Final = 1024
 class Agreement:
     """The rule that all nodes follow. During a change, nodes have to meet the next rule, `coming`, too.
 
-    number: grows with each step of a change. 0: the nodes have not agreed on anything yet, and `rule` is what
-    this node's files ask for.
+    version: increases with each step of a change. 0: the nodes have not agreed on anything yet, and `rule` is
+    what this node's files ask for.
     """
 
     number: int
@@ -117,14 +118,14 @@ class Agreement:
     def may_lead(self, pnn: int) -> bool:
         """Whether node `pnn` may lead: only nodes that count in every rule in force may.
 
-        A change of the agreement does not wait for the other nodes, so these may know an outdated one.
+        A change of the quorum config does not wait for the other nodes, so these may know an outdated one.
         """
         if not self.number or self.quorum is Quorum.NONE:
             return True
         return pnn in self.rule.voters and (self.coming is None or pnn in self.coming.voters)
 
     def others_needed(self, pnn: int, linked: Collection[int]) -> int:
-        """How many of the linked nodes have to confirm that they hear node `pnn`.
+        """How many of the linked nodes have to acknowledge the heartbeats of node `pnn`.
 
         The guard counts confirmations, but does not know which nodes count for the majority. So the number of
         linked nodes that do not count is added: enough of the confirming nodes then do.
@@ -172,7 +173,7 @@ def _ranges(members: tuple[int, ...]) -> Iterator[str]:
 
 
 def parse_agreement(text: str) -> Agreement | None:
-    """The agreement in this text, None if the text is not valid."""
+    """The quorum config in this text, None if the text is not valid."""
     try:
         return Agreement.parse(text)
     except ValueError:

@@ -41,7 +41,7 @@ from ctdbpy.wire.structures import Connection, Timeval
 from ctdbpy.wire.timeouts import extended, link_allowance_s, short_watchdog_text
 from ctdbpy.wire.tunables import Tunables
 
-#: States of a node that takes no part any more, even if its link is up.
+#: States of a node that counts as dead, even if its link is up.
 DEAD: Final = (PeerState.SILENT, PeerState.STALLED, PeerState.GONE)
 
 # These flags are tested many times in every step. Plain numbers make them ten times as fast.
@@ -51,7 +51,7 @@ _LASTING: Final = int(DbFlag.PERSISTENT | DbFlag.REPLICATED)
 _LMASTER: Final = int(Capability.LMASTER)
 _RECMASTER: Final = int(Capability.RECMASTER)
 
-#: States of a node with a living daemon.
+#: States of a node with a running daemon.
 HEARD: Final = (PeerState.LIVE, PeerState.STILL)
 
 #: Flags of a node that has left the cluster although its daemon may run.
@@ -77,21 +77,21 @@ class NodeConfig:
     databases: The persistent databases found on disk, with what the health database says about them.
     history: The text of the history file.
     moves_addresses: False ([failover] disabled): takeover runs move no address.
-    puts_addresses: False: another program puts the addresses where this cluster decides. The node then
+    manages_interfaces: False: another program assigns the addresses as this cluster decides. The node then
     changes nothing on this host, and ignores which addresses it sees there.
     quorum: What the configuration files ask for.
-    agreement: What the nodes had agreed on when this one last ran.
-    fences: There are fence devices. A recovery without a lost node waits until that node is fenced.
+    quorum_config: What the nodes had agreed on when this one last ran.
+    has_fence_devices: A recovery without a lost node waits until that node is fenced.
     watchdog_ms: A watchdog resets this host after this time if its guard does not feed it; 0: there is none.
     watchdog_problem: What is wrong with the configured watchdog.
-    mistakes: What is wrong with the configuration, although the node can start with it.
+    errors: What is wrong with the configuration, although the node can start with it.
     scripts_first: Event scripts run before an address is put on an interface or removed from it. None: as
     soon as a script for NFS has run.
     shutdown_wait_s: How long a node that shuts down waits until others have taken its addresses.
     shutdown_extra_s: How long it then still serves records: clients claim their open files at other nodes.
     version: The version that this node tells upstream's daemons. release: The version of this program.
     source: The file or directory that the configuration was read from.
-    first_event: The number for the first event, above all that earlier runs have given.
+    first_event: The number for the first event, above all that earlier runs have used.
     """
 
     pnn: int
@@ -153,7 +153,7 @@ class Peer:
 
 @dataclass(slots=True)
 class Client:
-    """A local program connected to the Unix socket, and what it has registered."""
+    """A local client connected to the Unix socket, and what it has registered."""
 
     client_id: int
     pid: int
@@ -166,7 +166,7 @@ class Client:
     #: The databases whose transaction lock this client held when the node last checked.
     transactions: set[int] = field(default_factory=set)
     is_killed: bool = False
-    #: The number of its controls that the core has taken, and not answered yet.
+    #: The number of its controls that the core has received, and not answered yet.
     unanswered: int = 0
 
 
@@ -181,7 +181,7 @@ class Freeze(Enum):
 
 @dataclass(slots=True)
 class Database:
-    """An attached database and its present state."""
+    """An attached database and its current state."""
 
     db_id: int
     name: str
@@ -220,7 +220,7 @@ class Database:
 
     @property
     def is_closed(self) -> bool:
-        """True if no local program can lock a record of this database any more."""
+        """True if no local client can lock a record of this database any more."""
         return self.is_frozen or (self.holders is not None and self.holders.is_exclusive)
 
 
@@ -261,14 +261,14 @@ class State:
         self._set_nodes([self._peer(node) for node in config.nodes])
         #: What this node's files ask for. It applies only after all nodes have agreed on it.
         self.wanted = Rule(config.quorum, _at_main_site(config.nodes))
-        #: What nodes need in order to serve, and its quorum in one word. Until nodes have agreed on
+        #: The quorum configuration in force, and its kind. Until nodes have agreed on
         #: something, this is what the node's own files ask for.
         self.agreement = config.agreement or Agreement(0, self.wanted)
         self.quorum = self.agreement.quorum
         #: The nodes as the files have them.
         self.lines = config.nodes
         self._place_nodes()
-        #: On the leader: why it does not change the agreement to what its files ask for, "" if it has.
+        #: On the leader: why it does not change the quorum config to what its files ask for, "" if it has.
         self.agreement_waits = ""
         self.clients: dict[int, Client] = {}
         self.databases: dict[int, Database] = {}
@@ -341,8 +341,8 @@ class State:
     def keeps_addresses(self) -> bool:
         """True if this node may keep its public addresses while no node leads.
 
-        Another node may take them only after this node's leases have ended. A recovery without this node ends
-        those leases first, if the node could be in the map (capability LMASTER). Only with the quorum
+        Another node may take them only after this node's leases have expired. A recovery without this node
+        ends those leases first, if the node could be in the map (capability LMASTER). Only with the quorum
         `majority` do addresses depend on the leases of all members.
         """
         return self.policy.leases_from_majority and bool(int.__and__(self.capabilities, _LMASTER))
@@ -373,7 +373,7 @@ class State:
 
     @property
     def lock_is_unshown(self) -> bool:
-        """True if the lock decides among several nodes, and this one cannot show that its lock is theirs."""
+        """True if the lock is the quorum of several nodes, and this one cannot verify that they share it."""
         return not self.lock.is_shown_shared and self.policy.lock_decides and bool(self._main_others)
 
     def absent_rival(self) -> int | None:
@@ -446,7 +446,7 @@ class State:
         return True
 
     def set_leadership(self, leadership: Leadership) -> None:
-        """Take a new role. Only `leader.election` calls this."""
+        """Take a new role. Only `membership.election` calls this."""
         self.leadership = leadership
         self.leader = leadership.leader
 
@@ -483,12 +483,12 @@ class State:
         return nodes
 
     def shut_out(self, pnns: frozenset[int]) -> None:
-        """The present generation goes on without these remote nodes, which have been members of it."""
+        """The current generation continues without these remote nodes, which have been members of it."""
         self.sites.shut_out = (self.generation, pnns)
         self.records.shut_out(tuple(sorted(pnns)))
 
     def shut_out_now(self) -> frozenset[int]:
-        """The nodes that are shut out of the present generation."""
+        """The nodes that are shut out of the current generation."""
         generation, pnns = self.sites.shut_out
         return pnns if generation == self.generation else frozenset()
 
@@ -516,7 +516,7 @@ class State:
         self.trouble("watchdog timeout", short_watchdog_text(self.config.watchdog_ms // 1000, tunables))
 
     def agree(self, agreement: Agreement) -> None:
-        """Follow this agreement from now on."""
+        """Apply this quorum config from now on."""
         self.agreement = agreement
         self.quorum = agreement.quorum
         self._place_nodes()
@@ -555,10 +555,11 @@ class State:
         self.history.note(self.wall_us, kind, pnn, self.nodes[pnn].flags, text)
 
     def trouble(self, what: str, text: str, *, is_urgent: bool = False) -> None:
-        """Report a problem that an administrator has to solve although this node serves; "" once it is over.
+        """Set a warning for the administrator about a node that still serves; "" clears it.
 
-        what: The subject, such as "interface eth1"; each has one text. Other nodes are told, and `ctdbctl
-        status` and `ctdbctl why` show it. is_urgent: It is told even if there are too many to tell all.
+        key: The subject, such as "interface eth1"; each has one text. Other nodes are told, and `ctdbctl
+        status` and `ctdbctl why` show it. is_urgent: It is sent even if there are too many warnings to send
+        all.
         """
         self.history.trouble(self.wall_us, self.own.flags, what, text, is_urgent=is_urgent)
 
@@ -596,7 +597,7 @@ class State:
         self._sort_nodes()
 
     def _sort_nodes(self) -> None:
-        """Keep answers to questions that each step asks many times. Only here do nodes and flags change."""
+        """Cache the node lists that each step reads. Call this after any change of nodes or flags."""
         own = self.config.pnn
         self._others = tuple(
             node for node in self.nodes if node.pnn != own and not node.flags & NodeFlag.DELETED
@@ -608,9 +609,9 @@ class State:
         self.linked = frozenset(self._connected) - {own}
 
     def _place_nodes(self) -> None:
-        """Find the main site: where the agreed nodes are. Only if that is unclear, the files decide.
+        """Find the main site: where the voters are. Only if that is unclear, the files decide.
 
-        A node that still counts for the agreement is not remote yet, wherever it is.
+        A node that still counts for the quorum config is not remote yet, wherever it is.
         """
         lines = [line for line in self.lines if not line.deleted]
         agreed = {line.site for line in lines if line.pnn in self.agreement.rule.members}
@@ -647,13 +648,13 @@ class State:
 
     @property
     def silence_s(self) -> float:
-        """A node that has not been heard for this time is silent, and its lease has certainly ended."""
+        """A node without heartbeats for this time counts as dead, and its lease has certainly ended."""
         promised_s, until_s = self._promised_s
         return max(self._set_silence_s, promised_s) if self.now_s < until_s else self._set_silence_s
 
     @property
     def _set_silence_s(self) -> float:
-        # A little more than the guard's limit, for the guard's ticks and for messages under way.
+        # A little more than the guard's limit, for the guard's ticks and for messages in flight.
         return self.tunables.heartbeat_interval * self.tunables.heartbeat_limit / 1000 + 0.02
 
     @property

@@ -22,7 +22,7 @@ SHOWN_MAX: Final = 10
 FAILED_MAX: Final = 100
 #: Progress is printed each time that this many runs are done.
 PROGRESS_EVERY: Final = 100
-#: New objects until Python searches for garbage.
+#: Allocations between two garbage collections.
 COLLECT_AFTER: Final = 50_000
 
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """A whole simulated cluster: nodes, clients on them, faults, and checkers that watch.
 
-A run has two phases. In the first, *trouble*, clients work while the faults of `faults` happen. In the
-second, *peace*, everything is repaired. The cluster must then come to rest, and nothing may be lost.
+A run has two phases. In the safety phase, clients work while faults are injected. In the liveness phase,
+everything is repaired. The cluster must then converge, and nothing may be lost.
 """
 
 from __future__ import annotations
@@ -64,15 +64,15 @@ TUNABLES: Final = (
     ("RecoveryBanPeriod", 3),
     ("RecoveryGracePeriod", 5),
 )
-#: For runs with one bad node. The others wait longer each time before they take it back, up to these times.
+#: For runs with one bad node. The others wait longer each time before they readmit it, up to these times.
 PATIENT: Final = (("RecoveryBanPeriod", 60), ("RecoverTimeout", 30))
-#: The time of watchdogs. It is short, because runs are.
+#: The watchdog timeout. It is short, because runs are.
 WATCHDOG_S: Final = 2
 #: How long one node is bad.
 BAD_S: Final = 60.0
 #: How often `OthersGoOn` checks meanwhile whether the other nodes serve.
 LOOK_S: Final = 0.02
-#: How long the cluster may take to come to rest.
+#: How long the cluster may take to converge.
 REST_LIMIT_S: Final = 90.0
 #: The same with a node that has another cluster lock. Nodes compare their locks every 10 s.
 ODD_LIMIT_S: Final = 30.0
@@ -80,9 +80,9 @@ ODD_LIMIT_S: Final = 30.0
 CLIENTS: Final = ((4, 3), (10_000, 2))
 #: Faults that lose no change. If a run has no others, every acknowledged change must survive.
 HARMLESS: Final = frozenset({"stop", "recover", "slow", "leave", "revive", "promote"})
-#: Most nodes on which programs commit transactions.
+#: Maximum number of nodes on which clients commit transactions.
 TRANSACTORS_MAX: Final = 3
-#: Most nodes on which clients work at all.
+#: Maximum number of nodes on which clients work at all.
 BUSY_NODES_MAX: Final = 4
 
 
@@ -120,15 +120,16 @@ class Cluster:
             addresses: Number of public addresses. Every node can serve all of them.
             fencing: Lost nodes are fenced.
             watchdogs: Each node has a watchdog.
-            disks: Nodes have a disk heartbeat. With `fencing`, lost nodes are first asked there to give up.
+            disks: Nodes have a disk heartbeat. With `fencing`, lost nodes are first asked there to
+            self-fence.
             resizing: Nodes are added and removed, and the quorum follows from their number.
             odd_locks: All nodes have a cluster lock, and at times some have a wrong one.
             remote: So many nodes, the last ones, are at another site.
             everyday: Settings and versions change, clocks jump, cables flap, and nodes join broken.
                 Between faults, clients work more slowly.
-            nesting: Some programs hold a record of one database while they use another.
-            pushes: Some programs push records, as smbd does for persistent handles.
-            is_patient: Bans and steps of recoveries may last as long as in production, see `PATIENT`.
+            nesting: Some clients hold a record of one database while they use another.
+            pushes: Some clients push records, as smbd does for persistent handles.
+            long_timeouts: Bans and steps of recoveries may last as long as in production, see `PATIENT`.
             pause_tolerance_s: The tunable PauseTolerance.
         """
         self.world = World(seed, saves_work=everyday)
@@ -203,7 +204,7 @@ class Cluster:
     # -- the run --------------------------------------------------------------------------
 
     def boot(self) -> None:
-        """Start all nodes within a second, and the clients when the cluster has come to rest."""
+        """Start all nodes within a second, and the clients when the cluster has converged."""
         for node in self.nodes:
             self.world.later(self.world.random.uniform(0, 1), node.boot)
         if self.has_odd_locks and self.quorum is Quorum.MAJORITY:
@@ -215,7 +216,7 @@ class Cluster:
         self.start_programs()
 
     def trouble(self, faults: int) -> None:
-        """Let faults happen, one after the other, while clients work."""
+        """Inject faults, one after the other, while clients work."""
         for _ in range(faults):
             self.world.run_to_fault(self.world.random.uniform(0.05, 1.5))
             self.start_programs()
@@ -232,7 +233,7 @@ class Cluster:
         bad.end()
 
     def peace(self) -> None:
-        """Repair everything. The cluster must come to rest, and every acknowledged change must be there."""
+        """Repair everything. The cluster must converge, and every acknowledged change must be there."""
         self.world.say("peace")
         self._in_recovery.clear()
         self.faults.mend()
@@ -279,12 +280,15 @@ class Cluster:
         self.lock.make_one()
 
     def come_to_rest(self, limit_s: float = REST_LIMIT_S) -> None:
-        """Wait until all nodes agree and nothing is under way. Raises `Violation` if that takes too long."""
+        """Wait until all nodes agree and nothing is in progress.
+
+        Raises `Violation` if that takes too long.
+        """
         if not self.world.run_until(lambda: not self._rest.unrest(), limit_s):
             self._rest.give_up()
 
     def unrest(self) -> list[str]:
-        """What keeps the cluster from being at rest, as texts."""
+        """What keeps the cluster from converging, as texts."""
         return self._rest.unrest()
 
     # -- commands of administrators ---------------------------------------------------------------
@@ -307,7 +311,7 @@ class Cluster:
         node.later(0.0, lambda: node.step(inputs.NodeControlArrived(node.pnn, control)))
 
     def shut_down(self, node: SimNode) -> None:
-        """Shut a node down in an orderly way, as the service manager does."""
+        """Shut a node down gracefully, as the service manager does."""
         self.world.say(f"n{node.pnn} is shut down")
         node.later(0.0, lambda: node.step(inputs.ShutdownAsked("told to")))
 
@@ -353,7 +357,7 @@ class Cluster:
         self.network.nodes[pnn] = node
         return node
 
-    # -- programs ---------------------------------------------------------------------------
+    # -- clients ---------------------------------------------------------------------------
 
     def start_programs(self) -> None:
         """Start clients on every node that serves and has none."""
@@ -412,7 +416,7 @@ class Cluster:
             if pnn == node.pnn:
                 del self.history.copies[pnn, db_id]
         if self._db_id in node.node.state.databases:
-            # A recovery that is under way may have fetched its records already.
+            # A recovery that is in progress may have fetched its records already.
             self.history.departed.append(counters_in(node.workers.content(self._db_id)))
         if self.history.keeps_all:
             return
@@ -507,7 +511,7 @@ class Cluster:
         database = node.node.state.databases[db_id]
         counters = {} if database.is_invalid else counters_in(before)
         if database.left_generation != INVALID_GENERATION:
-            # The node was banned or stopped, and is back. Its copy may count all the same.
+            # The node was banned or stopped, and is back. Its copy may count anyway.
             self.history.departed.append(counters_in(before))
         history = self.history
         copies = Copies(

@@ -11,7 +11,7 @@ from typing import Final
 
 from ctdbpy.sim.cluster import Cluster
 
-#: (number of nodes, weight) of the clusters. Most are small: these find nearly all mistakes.
+#: (number of nodes, weight) of the clusters. Most are small: these find nearly all bugs.
 SIZES: Final = ((2, 15), (3, 45), (4, 12), (5, 12), (6, 5), (7, 4), (9, 3), (12, 2), (16, 2))
 FAULTS: Final = 12
 #: The share of runs with a fence command.
@@ -139,7 +139,7 @@ def wanted_runs(
 
 
 def mixed(seed: int, faults: int = FAULTS) -> Wanted:
-    """A run with everyday troubles and public addresses, in which the seed decides all options."""
+    """A run with background faults and public addresses, in which the seed decides all options."""
     random = Random(f"mixed {seed}")
     numbers, weights = zip(*MIXED_SIZES, strict=True)
     (nodes,) = random.choices(numbers, weights)
@@ -163,7 +163,7 @@ def mixed(seed: int, faults: int = FAULTS) -> Wanted:
 def one(wanted: Wanted, *, with_trace: bool = False) -> Result:
     """Do a run.
 
-    Any exception counts as a failure, with its traceback: it may be a mistake of the simulator.
+    Any exception counts as a failure, with its traceback: it may be a bug in the simulator.
     """
     cluster = Cluster(
         wanted.seed,

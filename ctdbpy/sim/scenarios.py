@@ -8,11 +8,11 @@ A scenario file has this form:
     seed 7                      default 1
     fencing                     lost nodes are fenced; likewise `watchdogs`, and `disks` for a shared disk
     addresses 6                 how many public addresses (default 0)
-    at 0 boot all               a deed (a fault or a command) at this second: see the methods `deed_*`
+    at 0 boot all               an action (a fault or a command) at this second: see the methods `do_*`
     at 4 crash leader           a node is n0, n1 ..., leader, follower (a member that does not lead), or
-                                it: the node of the last deed
+                                it: the node of the last action
     at 6 expect leader other    an expectation: see the methods `expect_*`
-    end 9                       then all faults are repaired, and the cluster must come to rest
+    end 9                       then all faults are repaired, and the cluster must converge
 
     story:                      the log until `end`, with rounded times; --update writes it
         0.0 n0 boots
@@ -40,7 +40,7 @@ CLIENTS_EVERY_S: Final = 0.5
 #: each node's own flags, and all faults.
 _TOLD: Final = re.compile(
     r"n\d+ (this node leads|cluster lock .* is held elsewhere|recovery (begins|done|failed)|own flags|exits)"
-    r"|n\d+ (suspended until|serves again)"
+    r"|n\d+ (suspended until|resumed service)"
     r"|n\d+ node \d+ is (banned|lost|fenced|spared|taken for fenced)|n\d+ cannot fence"
     r"|^(?!n\d+ )"
     r"|n\d+ (boots|crashes|loses|pauses|goes on|stalls|has (a|n\d+) )"
@@ -180,7 +180,7 @@ class _Stage:
         ]
         return max(leaders, key=leaders.count, default=-1)
 
-    # -- deeds: nodes ---------------------------------------------------------------------------
+    # -- actions: nodes ---------------------------------------------------------------------------
 
     def deed_boot(self, who: str) -> None:
         """boot all | dead | NODE"""
@@ -241,7 +241,7 @@ class _Stage:
 
         self._cluster.when_recovering(kill)
 
-    # -- deeds: the network, the lock, the disk ---------------------------------------------------
+    # -- actions: the network, the lock, the disk ---------------------------------------------------
 
     def deed_cut(self, one: str, how: str, other: str) -> None:
         """cut NODE <-> NODE, cut NODE -> NODE"""
@@ -273,7 +273,7 @@ class _Stage:
     # -- expectations -----------------------------------------------------------------------------
 
     def expect_leader(self, who: str) -> str:
-        """expect leader NODE | other (not the node of the last deed) | none"""
+        """expect leader NODE | other (not the node of the last action) | none"""
         leader = self._leader()
         if who == "none":
             is_so = leader not in range(len(self._cluster.nodes))
@@ -304,7 +304,7 @@ class _Stage:
         return "" if banned == wanted else f"{' '.join(banned) or 'no nodes'} are banned"
 
     def expect_rest(self) -> str:
-        """expect rest: all nodes agree, and nothing is under way"""
+        """expect rest: all nodes agree, and nothing is in progress"""
         return "; ".join(self._cluster.unrest())
 
 
@@ -325,7 +325,7 @@ def _told(trace: list[str]) -> list[str]:
             for pattern, instead in _FIGURES:
                 text = pattern.sub(instead, text)
             node = text.partition(" ")[0] if _NODE.match(text) else ""
-            # Times are rounded down, because most lines follow a deed within a tenth of a second.
+            # Times are rounded down, because most lines follow an action within a tenth of a second.
             story.append((math.floor(float(moment) * 10 + 1e-3) / 10, node, text))
     # The order of nodes within a tenth of a second is often a matter of chance, so lines are sorted by node.
     story.sort(key=lambda each: each[:2])

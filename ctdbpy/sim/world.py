@@ -14,7 +14,7 @@ from typing import Final
 
 START_S: Final = 1000.0
 STEPS_MAX: Final = 5_000_000
-#: In a world that saves work: for how long after each line of the trace programs work at their full pace, and
+#: With `slow_when_idle`: for how long after each line of the trace clients work at their full pace, and
 #: how many times longer their pauses are otherwise, up to which time.
 BUSY_S: Final = 0.03
 CALM_PAUSES: Final = 20
@@ -25,7 +25,7 @@ class World:
     """A clock, a queue of scheduled calls, one source of random numbers, and the trace of the run."""
 
     def __init__(self, seed: int, *, saves_work: bool = False) -> None:
-        """saves_work: programs are slow while nothing happens, so that an hour tries more faults."""
+        """slow_when_idle: clients are slow while nothing happens, so that runs need less CPU time."""
         self.seed = seed
         self.random = Random(seed)
         self.now_s = START_S
@@ -49,17 +49,17 @@ class World:
         self._busy_until_s = self.now_s + BUSY_S
 
     def pause_s(self, seconds: float) -> float:
-        """How long a program pauses now, if it does for `seconds` at its full pace."""
+        """How long a client pauses now, if it does for `seconds` at its full pace."""
         if not self._saves_work or self.now_s < self._busy_until_s:
             return seconds
         calm_s = min(seconds * CALM_PAUSES, CALM_S_MAX)
         if self.now_s < self._fault_s:
-            # Each program wakes at another moment shortly before the fault.
+            # Each client wakes at another moment shortly before the fault.
             calm_s = min(calm_s, self._fault_s - seconds * CALM_PAUSES % BUSY_S - self.now_s)
         return max(seconds, calm_s)
 
     def run_to_fault(self, seconds: float) -> None:
-        """As `run`. At its end programs work at their full pace, so that a fault meets records that move."""
+        """As `run`. At its end clients work at their full pace, so that a fault meets records that move."""
         self._fault_s = self.now_s + seconds
         self.run(seconds)
 
@@ -73,9 +73,7 @@ class World:
             when_s, _count, act = heapq.heappop(self._queue)
             self.now_s = max(self.now_s, when_s)
             act()
-        raise AssertionError(
-            f"{STEPS_MAX} calls were made within {seconds} s: the cluster does not come to rest"
-        )
+        raise AssertionError(f"{STEPS_MAX} calls were made within {seconds} s: the cluster does not converge")
 
     def advance(self) -> None:
         """Let time pass until the next call is due, but do not make it."""

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The cluster keys on all nodes: a node that has older ones than another gets the newer ones, and the leader
-brings a rotation to its end.
+"""Distribution and rotation of the cluster keys.
 
-The core knows only the ids. The pump reads and writes the key file, and refuses to give it to a node whose
-links are not secure. Each node tells the others in its profile which keys it has.
+A node fetches newer keys from its peers. The core knows only the ids. The daemon reads and writes the key
+file, and refuses to give it to a node whose links are not secure. Each node tells the others in its profile
+which keys it has.
 
-A rotation begins when a node gets a file with a new key behind the others. The leader takes each further step
-only after all nodes have taken the last one. So every node can always check what the others sign, and a node
-that was away returns with a key that still counts.
+A rotation begins when a node gets a file with a new key appended. The leader starts each further step only
+after all nodes have completed the last one. So every node can always verify what the others sign, and a node
+that was down returns with a key that is still valid.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ctdbpy.wire.controls import Control
 
 #: After a failure, wait this long before the next try.
 AGAIN_S: Final = 5.0
-#: The subject of the trouble that administrators are told.
+#: The key for `State.set_warning`.
 _TROUBLE: Final = "cluster key"
 
 
@@ -38,7 +38,7 @@ class Keys:
         self._gifts: Pending[KeysGiven] = Pending()
         self._changes: Pending[KeysChanged] = Pending()
         self._renewals: Pending[LinkRenewed] = Pending()
-        #: What the last look was based on.
+        #: The inputs of the last `reconcile`.
         self._facts: object = None
         self._is_busy = False
         self._file_error = ""
@@ -51,7 +51,7 @@ class Keys:
         self._tell_trouble()
 
     def give(self, pnn: int) -> Promise[KeysGiven]:
-        """Have the key file given to another node."""
+        """Read the key file on behalf of another node."""
         give_id, promise = self._gifts.new()
         self._state.emit(GiveKeys(give_id, pnn))
         return promise
@@ -65,7 +65,7 @@ class Keys:
         self._changes.resolve(answer.change_id, answer)
 
     def renew(self, pnn: int) -> Promise[LinkRenewed]:
-        """Have the connection to another node replaced by one with the present key."""
+        """Reconnect to another node with the current key."""
         renew_id, promise = self._renewals.new()
         self._state.emit(RenewLink(renew_id, pnn))
         return promise
@@ -75,7 +75,7 @@ class Keys:
         self._renewals.resolve(answer.renew_id, answer)
 
     def settle(self) -> None:
-        """Look whether there is something to do, if any fact about keys may have changed."""
+        """Start to fetch or rotate keys if that is needed."""
         state = self._state
         facts = (state.keys, state.leader, state.profile_changes)
         if self._is_busy or facts == self._facts:
@@ -128,15 +128,15 @@ class Keys:
                 return ()
         return following
 
-    # -- deeds --------------------------------------------------------------------------------------
+    # -- actions --------------------------------------------------------------------------------------
 
     async def _fetch(self, pnn: int) -> str:
-        """Take the keys of another node. Returns why that failed, or ""."""
+        """Fetch the keys of another node. Returns why that failed, or ""."""
         ids = self._state.profiles[pnn].keys
         reply = await self._routing.call(pnn, Control.GET_KEYS)
         if not reply.is_good:
             return (
-                f"node {pnn} has newer cluster keys: {reply.error or 'it gives them to no node'}; "
+                f"node {pnn} has newer cluster keys: {reply.error or 'it refuses to export them'}; "
                 f"run 'ctdbctl cluster key push' on node {pnn}"
             )
         return await self._change(ids, reply.data)

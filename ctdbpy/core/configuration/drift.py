@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Compares how this node runs with how its configuration files would have it run.
+"""Compares the running configuration of this node with its configuration files.
 
 Tools ask for this before they change anything.
 """
@@ -16,14 +16,14 @@ from ctdbpy.wire.structures import ConfigurationAction, ConfigurationReport, Con
 
 
 class Configuration:
-    """Requests that the pump has not answered yet."""
+    """Passes inspection requests to the daemon, which reads the files."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self._looks: Pending[ConfigurationSeen] = Pending()
 
     def begin(self) -> None:
-        """Report the mistakes that the node has started with, until it gets a new cluster file."""
+        """Report the configuration errors found at startup, until the node gets a new cluster file."""
         for text in self._state.config.mistakes:
             self._state.log(LogLevel.ERROR, text)
         self._state.trouble("configuration", "; ".join(self._state.config.mistakes))
@@ -36,10 +36,10 @@ class Configuration:
         is_trusted: bool,
         step: TrialStep | None = None,
     ) -> Promise[ConfigurationSeen]:
-        """Have the configuration looked at (`effects.LookAtConfiguration`).
+        """Inspect the configuration (`effects.LookAtConfiguration`).
 
         addresses: the public addresses that this node knows.
-        is_trusted: a program on this host asks, or a node over a secure link.
+        is_trusted: a client on this host asks, or a node over a secure link.
         """
         state = self._state
         look_id, promise = self._looks.new()
@@ -78,7 +78,7 @@ class Configuration:
         return promise
 
     async def step_files(self, step: TrialStep) -> tuple[str, bool]:
-        """Take a step of a trial with the files. Returns an error or "", and whether a file was put back."""
+        """Apply a commit-confirm step. Returns an error or "", and whether a file was restored."""
         seen = await self.look(ConfigurationRequest(ConfigurationAction.READ), (), is_trusted=True, step=step)
         return ConfigurationReport.unpack(seen.report).problems.strip(), seen.names is not None
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A change of the configuration is on trial until it is confirmed. Without that, the node rolls it back.
+"""Commit-confirm: the node rolls a configuration change back unless it is confirmed in time.
 
 The node needs neither the command that made the change nor another node for this: a bad change may have cut
 it off from both. `admin.configuration.rollback` decides whether a change is confirmed.
@@ -24,7 +24,7 @@ _TROUBLE: Final = "rollback"
 
 @dataclass(frozen=True, slots=True)
 class _Trial:
-    """A trial, and what the node ran with before it."""
+    """An unconfirmed change, and the settings to restore on rollback."""
 
     trial_id: int
     tunables: Tunables
@@ -33,7 +33,7 @@ class _Trial:
 
 
 class Trials:
-    """This node's trial. There is at most one at a time.
+    """This node's unconfirmed change. There is at most one at a time.
 
     reload_nodes: Uses the nodes in the files. use_addresses: Uses these public addresses. Both return an
     error, or "".
@@ -53,13 +53,13 @@ class Trials:
         self._reload_nodes = reload_nodes
         self._use_addresses = use_addresses
         self._trial: _Trial | None = None
-        #: When the change is rolled back. None if there is no trial, or it is ending.
+        #: When the change is rolled back. None if there is none, or it is being finished.
         self.deadline_s: float | None = None
-        #: The last trial that was rolled back, and what went wrong with that.
+        #: The id of the last change that was rolled back, and the error of that rollback.
         self._rolled_back = (0, "")
 
     async def take(self, wanted: TrialRequest, addresses: tuple[PublicAddress, ...]) -> str:
-        """Begin, extend or end a trial. Returns an error, or "".
+        """Begin, extend, confirm or roll back a change. Returns an error, or "".
 
         addresses: The public addresses that this node knows now.
         """
@@ -77,7 +77,7 @@ class Trials:
         if self.deadline_s is None:
             return "a change is being confirmed or rolled back"
         if wanted.trial_id != trial.trial_id:
-            return f"another change is on trial, for up to {self.deadline_s - state.now_s:.0f} s more"
+            return f"another change awaits confirmation, for up to {self.deadline_s - state.now_s:.0f} s more"
         match wanted.step:
             case TrialStep.BEGIN | TrialStep.EXTEND:
                 self.deadline_s = state.now_s + min(wanted.limit_s, TRIAL_S_MAX)
@@ -110,7 +110,7 @@ class Trials:
         state.log_level = trial.log_level
         state.emit(SetLogLevel(trial.log_level))
         error, is_replaced = await self._configuration.step_files(TrialStep.ROLL_BACK)
-        # A file that stays may have edits that were never applied.
+        # A file that was not restored may have edits that were never applied.
         errors = (
             error,
             await self._reload_nodes() if is_replaced else "",

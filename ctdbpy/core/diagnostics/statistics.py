@@ -37,7 +37,7 @@ _NODE_KINDS: Final = (
     "req_tunnel",
 )
 _CLIENT_KINDS: Final = ("req_call", "req_message", "req_control", "req_tunnel")
-#: Fields that only grow: an interval of the history has their difference. It has the others as they are.
+#: Cumulative counters. A history interval has their increase, and the last value of all other fields.
 _COUNTED: Final = (
     "client_packets_sent",
     "client_packets_recv",
@@ -62,7 +62,7 @@ class StatisticsCollector:
         self._since_s = 0.0
         self._reclock = LatencyCounter()
         self._reclock_check = LatencyCounter()
-        #: The readings before and after each interval. `history` subtracts them when a program asks.
+        #: The readings before and after each interval. `history` subtracts them when a client asks.
         self._history: deque[tuple[Statistics, Statistics]] = deque(maxlen=HISTORY)
         self._last = Statistics()
         self._timeouts = (0, 0)
@@ -149,7 +149,7 @@ class StatisticsCollector:
         )
 
     def history(self) -> StatisticsList:
-        """The last hundred intervals, newest first. Missing ones are filled up with a start time of zero."""
+        """The last hundred intervals, newest first. Missing ones are padded with a start time of zero."""
         entries = [_since(before, after) for before, after in self._history]
         return StatisticsList(tuple(entries + [Statistics()] * (HISTORY - len(entries))))
 
@@ -212,7 +212,7 @@ def _sixteen(buckets: tuple[int, ...]) -> tuple[int, ...]:
 
 
 def _since(before: Statistics, after: Statistics) -> Statistics:
-    """The difference of two readings. Fields that do not only grow have their later value."""
+    """The difference of two readings. Gauges have their later value."""
 
     hops = zip(before.hop_count_bucket, after.hop_count_bucket, strict=True)
     return replace(

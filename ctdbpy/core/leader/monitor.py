@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The leader's regular look at all nodes. It corrects flags, and starts fencing and recoveries.
+"""The leader's monitoring loop. It corrects flags, and starts fencing and recoveries.
 
-The leader looks each RecoverInterval, and at once when one of the facts changes that it knows by itself.
+The leader polls all nodes each RecoverInterval, and immediately when its own state changes.
 
 Source: docs/reference 7.9.
 """
@@ -43,18 +43,19 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RECOVERY_WANTED
 from ctdbpy.wire.structures import NodeFlagChange, NodeMap, VnnMap
 
-#: A request to disable recoveries waits this long for the one under way. Upstream's tools want an answer
+#: A request to disable recoveries waits this long for the one in progress. Upstream's tools want an answer
 #: within 10 s.
 END_WAIT_S: Final = 5.0
 #: A node that wants a recovery sends its leader at most this many bytes of the reason.
 WORDS_MAX: Final = 512
-#: If the lock is the quorum: after this time a leader has heard whether its host was paused or its lock lost.
+#: If the lock is the quorum: after this time a leader has learned whether its host was paused or its lock
+#: lost.
 NOTICE_S: Final = 0.1
 _ASKED = (Control.GET_NODEMAP, Control.GET_RECMODE, Control.GETVNNMAP, Control.GET_CAPABILITIES)
 
 
 class LeaderLoop:
-    """Looks at all nodes and starts recoveries, while this node leads."""
+    """Polls all nodes and starts recoveries, while this node leads."""
 
     def __init__(
         self,
@@ -79,7 +80,7 @@ class LeaderLoop:
         self._disabled_until_s: float | None = None
         self._due_s: float | None = None
         self._recovering = False
-        #: Done when the recovery under way has ended.
+        #: Done when the recovery in progress has ended.
         self._end: Promise[None] = Promise()
         #: This node's last request for a recovery: to which leader, why, and in which generation.
         self._told: tuple[int, str, int] = (NOBODY, "", INVALID_GENERATION)
@@ -92,10 +93,10 @@ class LeaderLoop:
     async def disable_recoveries(self, seconds: int) -> bool:
         """Disable recoveries for this many seconds; 0 enables them again.
 
-        Returns False if the recovery under way does not end within END_WAIT_S.
+        Returns False if the recovery in progress does not end within DISABLE_WAIT_S.
         """
         if seconds and self._recovering:
-            # Recoveries are frequent while nodes come and go. Tools would otherwise have to ask repeatedly.
+            # Recoveries are frequent while nodes flap. Tools would otherwise have to ask repeatedly.
             await self._runner.limit(self._end, END_WAIT_S, None)
             if self._recovering:
                 return False
@@ -107,10 +108,10 @@ class LeaderLoop:
     def may_compare(self) -> bool:
         return self._disabled_until_s is None or self._state.now_s >= self._disabled_until_s
 
-    # -- when to look -----------------------------------------------------------------------------
+    # -- when to poll -----------------------------------------------------------------------------
 
     def settle(self) -> None:
-        """Look again if a fact that this node knows has changed. Stop if this node no longer leads."""
+        """Poll again if this node's state has changed. Stop if this node no longer leads."""
         state = self._state
         term = state.leadership.term if state.is_leader else None
         if term != self._term:
@@ -149,7 +150,7 @@ class LeaderLoop:
             self._recovery_over()
 
     def _tell_leader(self) -> None:
-        """Tell the leader if this node wants a recovery, so that it need not wait for its next look."""
+        """Tell the leader if this node wants a recovery, so that it need not wait for its next poll."""
         state = self._state
         wanted = (state.leader, state.recovery_wanted, state.generation)
         if wanted == self._told:
@@ -160,7 +161,7 @@ class LeaderLoop:
             state.send_message(leader.pnn, SRVID_RECOVERY_WANTED, state.recovery_wanted.encode()[:WORDS_MAX])
 
     def wanted_elsewhere(self, pnn: int) -> None:
-        """A node asks for a recovery. Look at once: its recovery mode is then a reason to recover."""
+        """A node asks for a recovery. Poll at once: its recovery mode is then a reason to recover."""
         self._remote.asks_for_recovery(pnn)
         self._recovery.wanted_by(pnn)
         if self._state.is_leader and not self._recovering:
@@ -169,11 +170,11 @@ class LeaderLoop:
 
     @property
     def deadline_s(self) -> float | None:
-        """When to look next."""
+        """When to poll next."""
         return None if self._looking is not None else self._due_s
 
     def wake(self, now_s: float) -> None:
-        """Look if it is time."""
+        """Start a poll if one is due."""
         if self._due_s is not None and now_s >= self._due_s:
             self._look()
 
@@ -189,7 +190,7 @@ class LeaderLoop:
         if (nodes := await self._views()) is not None:
             again_s = await self._carry_out(next_action(self._cluster_view(nodes)), nodes) + state.now_s
         self._looking = None
-        # If the members changed during this look, look again at once.
+        # If the members changed during this poll, poll again at once.
         is_same = self._members() == members and self._remote.reason in ("", remote)
         self._due_s = max(again_s, state.now_s) if is_same else state.now_s
 
@@ -219,7 +220,7 @@ class LeaderLoop:
         )
 
     async def _carry_out(self, action: Action, nodes: tuple[NodeView, ...]) -> float:
-        """Returns after how many seconds to look again."""
+        """Execute the action. Returns the seconds until the next poll."""
         match action:
             case Idle():
                 return self._interval_s
@@ -321,7 +322,7 @@ class LeaderLoop:
     def _serving(self, views: tuple[NodeView, ...]) -> set[int]:
         """Nodes that may serve by the newest map that any node has. A leader that has just started has none.
 
-        Older maps do not count. They name nodes that were left out later, and may be off for good reasons.
+        Older maps do not count. They name nodes that were excluded later, and may be off for good reasons.
         """
         newest = latest(view.generation for view in views if view.is_active)
         state = self._state
@@ -338,7 +339,7 @@ class LeaderLoop:
         return found
 
     def _spread_flags(self, views: list[NodeView], maps: dict[int, NodeMap]) -> None:
-        """Take over each node's own view of its flags, and correct the nodes that have another one."""
+        """Adopt the flags that each node reports for itself, and correct the nodes that disagree."""
         state = self._state
         for view in views:
             old = state.nodes[view.pnn].flags

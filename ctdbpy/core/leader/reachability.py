@@ -20,22 +20,22 @@ CUT_GRACE_S: Final = 1.1
 #: nodes load a new file together, they do so within this time. Otherwise waiting longer would not help.
 LISTED_S: Final = 0.5
 LOOK_AGAIN_S: Final = 0.1
-#: How long a recovery waits for the link to a node if its heartbeats are heard.
+#: How long a recovery waits for the link to a node whose heartbeats still arrive.
 RELINK_S: Final = 1.0
-#: If two nodes have lost each other this often within LATELY_S, SHORT_GRACE_S applies to them. It is just
+#: If a link has failed this often within FLAP_WINDOW_S, SHORT_GRACE_S applies to it. It is just
 #: long enough to see whether one of them is lost to all nodes.
 OFTEN: Final = 2
 SHORT_GRACE_S: Final = 0.7
 LATELY_S: Final = 60.0
-#: A node that was banned for this twice in a row is let back after it has reached the others for this long.
-#: The time doubles with each further ban, up to LATELY_S.
+#: A node that was banned for this twice in a row is unbanned after it has reached the others for this long.
+#: The time doubles with each further ban, up to FLAP_WINDOW_S.
 STEADY_S: Final = 5.0
 
 _Pair = tuple[int, int]
 
 
 class Reachability:
-    """Bans nodes that others cannot reach, and lets them back. Records could not move between such nodes."""
+    """Bans nodes that others cannot reach, and unbans them. Records could not move between such nodes."""
 
     def __init__(self, state: State, bans: Bans) -> None:
         self._state = state
@@ -46,7 +46,7 @@ class Reachability:
         #: Nodes that this leader has banned, each with the nodes that it could not reach.
         self._banned: dict[int, frozenset[int]] = {}
         self._seen_banned: set[int] = set()
-        #: By pair of nodes: when they have lost each other lately. By pnn: how often in a row that node was
+        #: By pair of nodes: when their link has recently failed. By pnn: how often in a row that node was
         #: banned for it, and since when it has reached the others again.
         self._losses_s: dict[_Pair, list[float]] = {}
         self._times: dict[int, int] = {}
@@ -63,7 +63,7 @@ class Reachability:
         self._well_since_s.clear()
 
     def look(self, views: tuple[NodeView, ...]) -> float:
-        """Ban nodes that others cannot reach, and let back those that the others reach again.
+        """Ban nodes that others cannot reach, and unban those that the others reach again.
 
         Returns how many seconds a recovery has to wait.
         """
@@ -105,7 +105,7 @@ class Reachability:
         return CUT_GRACE_S if self._joined.issuperset(pair) else GRACE_S
 
     def _is_steady(self, pnn: int) -> bool:
-        """Whether a banned node has reached the others for long enough to be let back."""
+        """Whether a banned node has reached the others for long enough to be unbanned."""
         times = self._times.get(pnn, 0)
         since_s = self._well_since_s.setdefault(pnn, self._state.now_s)
         return times < 2 or self._state.now_s - since_s >= min(STEADY_S * 2 ** (times - 2), LATELY_S)
@@ -124,7 +124,7 @@ class Reachability:
             text = f"it and {_names(missed)} have lost each other {often + 1} times in the last minute"
         self._times[victim] = self._times.get(victim, 0) + 1 if often else 1
         self._well_since_s.pop(victim, None)
-        # Count the missing time anew, so that the node is not banned again at the next look.
+        # Restart the grace period, so that the node is not banned again at the next poll.
         self._broken_since_s |= {pair: state.now_s for pair in broken if victim in pair}
         self._keep_out(victim, missed, text)
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What the leader does next: a pure function from its view of the cluster to one action.
 
-`leader_loop` collects the view and carries out the action.
+`leader.monitor` collects the view and executes the action.
 
 Source: docs/membership.md; docs/reference 7.9, steps 15 to 22.
 """
@@ -14,7 +14,7 @@ from typing import Final
 
 from ctdbpy.wire.constants import Capability, NodeFlag, RecoveryMode
 
-#: How soon the leader looks again if it waits for something that no event announces.
+#: How soon the leader polls again if it waits for something that no event announces.
 POLL_S: Final = 0.1
 
 
@@ -47,42 +47,42 @@ class ClusterView:
     nodes: tuple[NodeView, ...]
     #: Which of them are active now. That may have changed since they were asked.
     active: frozenset[int]
-    #: The nodes that came through the last recovery.
+    #: The nodes that completed the last recovery.
     members: frozenset[int] = frozenset()
-    #: Nodes that return too often, and for how many seconds each has to stay out.
+    #: Flapping nodes, and for how many seconds to ban each.
     held_back: tuple[tuple[int, int], ...] = ()
     #: False while an administrator has disabled recoveries.
     may_compare: bool = True
-    #: Why the leader itself, the remote nodes and the quorum agreement need a recovery; "" if they do not.
+    #: Why the leader itself, the remote nodes and the quorum config need a recovery; "" if they do not.
     wanted: str = ""
     remote_reason: str = ""
     agreement_reason: str = ""
-    #: How long to wait for missing links: between other nodes, and from the leader to nodes that it hears.
+    #: How long to wait for missing links: between other nodes, and from the leader to live nodes.
     mesh_wait_s: float = 0.0
     relink_wait_s: float = 0.0
     #: The remote nodes that the leader reaches are stopped; and how long the leases of the others may last.
     remotes_are_stopped: bool = True
     remote_lease_s: float = 0.0
-    #: The reason for which the records of lost remote nodes can be taken back without a recovery.
+    #: The reason for which the records of lost remote nodes can be reclaimed without a recovery.
     reclaim_reason: str = ""
     #: Lost nodes that may still serve, and have to be fenced.
     unfenced: tuple[int, ...] = ()
-    #: The leader cannot show that its cluster lock is the shared one.
+    #: The leader cannot verify that its cluster lock is the shared one.
     lock_is_unshown: bool = False
     #: An absent node may have newer persistent databases than all connected ones.
     may_be_stale: bool = False
-    #: The leader has served without a break, or has heard from a majority which nodes may serve.
+    #: The leader has served without a break, or has learned from a majority which nodes may serve.
     knows_members: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class Idle:
-    """Nothing is to be done until the next regular look."""
+    """Nothing is to be done until the next regular poll."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Look again after this time."""
+    """Poll again after this time."""
 
     seconds: float
 
@@ -106,7 +106,7 @@ class FenceNodes:
 
 @dataclass(frozen=True, slots=True)
 class ReclaimRecords:
-    """Take back the records of lost remote nodes, without a recovery."""
+    """Reclaim the records of lost remote nodes, without a recovery."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +124,7 @@ def next_action(view: ClusterView) -> Action:
         # First, because a recovery would interrupt all other nodes for these.
         return HoldBack(view.held_back)
     if {node.pnn for node in view.nodes if node.is_active} != view.active:
-        # The map and the members have to come from one look.
+        # The map and the members have to come from the same poll.
         return Wait(0.0)
     reason = (
         reason_to_recover(
@@ -170,9 +170,9 @@ def reason_to_recover(
     """Why the cluster has to be recovered, "" if it need not be.
 
     views: all connected nodes, the leader included.
-    wanted: a reason that is known already, or "".
-    may_compare: False while recoveries are disabled. Then only a recovery under way is finished.
-    members: the nodes that came through the last recovery.
+    requested_reason: a reason that is known already, or "".
+    recoveries_enabled: False while recoveries are disabled. Then only a recovery in progress is finished.
+    members: the nodes that completed the last recovery.
     """
     if wanted:
         return wanted

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Ban credits: the leader counts what each node has caused to fail, and bans nodes with too many credits.
+"""Ban credits: the leader counts the failures that each node causes, and bans nodes with too many credits.
 
 Source: docs/reference 7.12.
 """
@@ -81,7 +81,7 @@ class Bans:
             node = state.peer(pnn)
             del self._credits[pnn]
             if node is None or not node.is_active:
-                # It takes no part any more, so a ban would change nothing.
+                # It is inactive already, so a ban would change nothing.
                 continue
             if not state.tunables.enable_bans:
                 state.log(LogLevel.WARNING, f"node {pnn} is not banned, as EnableBans is 0: {credits.why}")
@@ -92,7 +92,8 @@ class Bans:
     def order(self, pnn: int, seconds: int, why: str, *, waits: bool = False) -> Promise[Reply]:
         """Ban a node, this one included, for this many seconds; 0 ends its ban.
 
-        waits: the node may end the ban itself when it cannot reach this node any more.
+        is_damping: a ban for flapping. The node may end the ban itself when it cannot reach this node any
+        more.
         """
         state = self._state
         what = f"banned for {seconds} s" if seconds else "no longer banned"

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Why each node has its flags, and which node or program ordered them.
+"""Why each node has its flags, and which node or client requested them.
 
-Nodes tell each other in two messages. An *account* is everything that a node reports about itself. It goes to
-every connected node when it changes, and to a node whose link has come up. An *order* is the reason for the
-control that follows it on the same link.
+Nodes exchange two messages. A *status* (SRVID_ACCOUNT) is everything that a node reports about itself. It
+goes to every connected node when it changes, and to a node whose link has come up. An *attribution*
+(SRVID_ORDER) gives the requester and the reason of the control that follows it on the same link.
 
 Upstream's daemons send neither and ignore both. This node knows about them what its own links show, and what
 their leader says.
@@ -48,11 +48,11 @@ NEVER_REACHED: Final = (
 )
 
 _ORDER: Final = "order"
-#: Kind of an order: a ban that ends when the node that ordered it cannot be reached any more.
+#: Kind of an attribution: a ban for flapping, which ends when its sender becomes unreachable.
 _WAIT: Final = "wait"
 #: Kind of a reason: the node shuts down because it was asked to.
 _LEAVING: Final = "leaving"
-#: The reason for an order is forgotten if its control does not follow within this time.
+#: An attribution expires if its control does not follow within this time.
 _ORDER_LIMIT_S: Final = 10.0
 
 
@@ -64,18 +64,18 @@ class _Order:
 
 
 class SelfReports:
-    """What nodes report about themselves, and the reasons for orders."""
+    """What nodes report about themselves, and the attributions of controls."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         #: By pnn: what another node has last reported about itself.
         self._told: dict[int, tuple[Reason, ...]] = {}
-        #: Nodes that have received the current account.
+        #: Nodes that have received the current status.
         self._heard: set[int] = set()
         self._account: tuple[Reason, ...] = ()
         self._suspended: Reason | None = None
         self._leaving: Reason | None = None
-        #: By sending node: the reason for its next order.
+        #: By sending node: the attribution of its next control.
         self._orders: dict[int, _Order] = {}
 
     def begin(self) -> None:
@@ -90,14 +90,14 @@ class SelfReports:
             if not node.is_connected:
                 state.history.suppose(state.wall_us, node.pnn, NodeFlag.DISCONNECTED, NEVER_REACHED)
 
-    # -- this node's own account ----------------------------------------------------------------
+    # -- this node's own status ----------------------------------------------------------------
 
     def leave(self, why: str) -> None:
         """Report that this node shuts down, so that others do not take its absence for a failure."""
         self._leaving = self._reason(_LEAVING, self._state.pnn, why)
 
     def settle(self) -> None:
-        """Send the account to connected nodes that do not have it yet."""
+        """Send the status to connected nodes that do not have it yet."""
         state = self._state
         suspended = reason_text(_why_suspended(state))
         if suspended != (self._suspended.text if self._suspended else ""):
@@ -126,7 +126,7 @@ class SelfReports:
         if self._suspended is not None:
             self._suspended = replace(self._suspended, wall_us=max(0, self._suspended.wall_us + ahead_us))
 
-    # -- accounts of other nodes ----------------------------------------------------------------
+    # -- statuses of other nodes ----------------------------------------------------------------
 
     def _account_heard(self, pnn: int, data: bytes) -> None:
         account = self._read(pnn, data)
@@ -134,7 +134,7 @@ class SelfReports:
             return
         if len(account) > ACCOUNT_MAX or any(each.pnn != pnn or each.source != pnn for each in account):
             self._state.log(
-                LogLevel.WARNING, f"account of node {pnn} dropped: it is too long, or about another node"
+                LogLevel.WARNING, f"status of node {pnn} dropped: it is too long, or about another node"
             )
             return
         account = tuple(_clean(each) for each in account)
@@ -164,12 +164,12 @@ class SelfReports:
             self._state.log(LogLevel.WARNING, f"reasons of node {pnn} dropped: {reason}")
             return None
 
-    # -- orders -----------------------------------------------------------------------------------
+    # -- attributions -----------------------------------------------------------------------------
 
     def order(self, pnn: int, text: str, *, waits: bool = False) -> None:
         """Send a node the reason for the control that is sent to it next.
 
-        waits: the control is a ban that ends when this node cannot be reached any more.
+        is_damping: the control is a ban that ends when this node cannot be reached any more.
         """
         state = self._state
         if pnn == state.pnn:
@@ -181,7 +181,7 @@ class SelfReports:
     def explain(self, client: Client, control: ReqControl) -> None:
         """A client's control is about to be forwarded.
 
-        If it is an order, tell its target which program sent it.
+        If it is one of ATTRIBUTED_CONTROLS, tell its target which client sent it.
         """
         state = self._state
         if control.opcode not in ORDERS:
@@ -199,15 +199,15 @@ class SelfReports:
             self._orders[pnn] = _Order(text, until_s, entries[0].kind == _WAIT)
 
     def has_to_wait(self, request: Request) -> bool:
-        """True if the requested ban only makes this node wait.
+        """True if the requested ban is for flap damping.
 
-        Call this before `asked_by`, which drops the order.
+        Call this before `asked_by`, which removes the attribution.
         """
         order = self._orders.get(request.pnn) if request.client is None else None
         return order is not None and order.waits and order.until_s >= self._state.now_s
 
     def asked_by(self, request: Request) -> str:
-        """Which program or node asks for this, and its reason if it has sent one."""
+        """Which client or node asks for this, and its reason if it has sent one."""
         if request.client is not None:
             return f"asked for by {_program(request.client)} on this node"
         order = self._orders.pop(request.pnn, None)
@@ -249,7 +249,7 @@ class SelfReports:
 
 
 def _why_suspended(state: State) -> str:
-    """Why this node is suspended, "" if it is not. What keeps it from a quorum comes first."""
+    """Why this node is suspended, "" if it is not. The cause of a missing quorum comes first."""
     if state.lease.suspended and state.own.is_remote:
         if any(node.is_connected for node in state.main_others()):
             return state.lease.suspended

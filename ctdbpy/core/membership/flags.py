@@ -19,23 +19,20 @@ from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RecoveryMode, R
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState, NodeFlagChange
 
-#: If no node leads, a waiting node ends its ban after this time. By then the others have normally elected a
-#: leader without it.
+#: If no node leads, a node that is banned for flapping ends its ban after this time. By then the others have
+#: normally elected a leader without it.
 LEADERLESS_S: Final = 1.0
 
 
 class Flags:
-    """This node's own flags, and reported flags of others.
-
-    `left` is true until `Components.settle` has seen it.
-    """
+    """This node's own flags, and reported flags of others."""
 
     def __init__(self, state: State, routing: Routing) -> None:
         self._state = state
         self._routing = routing
         self._ban: BanState | None = None
         self._ban_over_s: float | None = None
-        #: The leader that makes this node wait (`ban`), None if none does.
+        #: The leader that has banned this node for flapping, if any.
         self._waits_for: int | None = None
         #: If that leader is lost: how long another node may take to become leader.
         self._leaderless_until_s: float | None = None
@@ -76,9 +73,9 @@ class Flags:
     # -- bans -----------------------------------------------------------------------------------
 
     def ban(self, seconds: int, reason: str, *, waits_for: int | None = None) -> None:
-        """Ban this node for this many seconds; 0 ends the ban. With EnableBans 0, a ban under way stays.
+        """Ban this node for this many seconds; 0 ends the ban. With EnableBans 0, a ban in progress stays.
 
-        waits_for: the leader that makes this node wait. If that leader is lost, this node may be needed.
+        damped_by: the leader, if the ban is for flapping. If that leader is lost, this node may be needed.
         """
         state = self._state
         if seconds == 0:
@@ -93,7 +90,7 @@ class Flags:
             self._keep_out(seconds, reason)
 
     def settle(self) -> None:
-        """End a wait if this node may be needed, or if another leader can decide anew."""
+        """End a ban for flapping if this node may be needed, or if the leader has changed."""
         state = self._state
         if self._waits_for is None:
             return
@@ -123,7 +120,7 @@ class Flags:
 
     @property
     def ban_state(self) -> BanState:
-        """The ban under way, with 0 seconds if there is none."""
+        """The ban in progress, with 0 seconds if there is none."""
         return self._ban or BanState(self._state.pnn, 0)
 
     @property

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Nodes that leave and return repeatedly have to wait before they are taken back, longer each time.
+"""Flap damping: a node that leaves and returns repeatedly is readmitted with exponential backoff.
 
 Each departure and return costs all other nodes two recoveries, and moves addresses twice. So only the first
 return is immediate. Before each later one, the node's link has to stay up for some time. A joining node also
 waits if it makes the recovery fail. So does a member with a full disk. A waiting node is banned: it has no
-addresses, but still counts as a witness for the quorum.
+addresses, but still counts for the quorum.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ CONFIRM_S: Final = 1.0
 #: How long a recovery waits for one step of a joining node: normally, and if it has made one fail before.
 JOIN_STEP_S: Final = (5.0, 10.0)
 
-#: How often a member that suspended itself, because too many of its packets were lost, is taken back at once.
+#: How often a member that suspended itself, because too many of its packets were lost, is readmitted at once.
 STUMBLES_FREE: Final = 2
 #: Failures within this time count once. A new link may break until both ends use the same connection.
 SAME_BREAK_S: Final = 1.0
 
 _BREAKS_MAX: Final = 1000
-_LINK: Final = "check its cable, switch port and duplex setting, and whether its processor is overloaded"
+_LINK: Final = "check its cable, switch port and duplex setting, and whether its CPU is overloaded"
 _SPOILT: Final = "it could not take part in a recovery"
 _ENDED: Final = "its log says why"
 
@@ -53,7 +53,7 @@ class _Past:
 
     #: When its link broke, newest last.
     breaks_s: deque[float] = field(default_factory=lambda: deque(maxlen=_BREAKS_MAX))
-    #: How often in a row it left soon after its return, or made the recovery fail that took it back.
+    #: How often in a row it left soon after its return, or made the recovery fail that readmitted it.
     times: int = 0
     #: When `times` last grew.
     counted_s: float = float("-inf")
@@ -63,7 +63,7 @@ class _Past:
     calm_since_s: float = 0.0
     #: It has confirmed that it waits.
     is_told: bool = False
-    #: Its wait is over, or an administrator has ended it: the node is taken back.
+    #: Its wait is over, or an administrator has ended it: the node is readmitted.
     is_over: bool = False
     #: It is a member but has failed too often: the next recovery leaves it out.
     is_out: bool = False
@@ -81,7 +81,7 @@ class Returns:
         self._runner = runner
         self._bans = bans
         self._past: dict[int, _Past] = {}
-        #: Generation of the last recovery that `settle` has taken into account.
+        #: Generation of the last recovery that `reconcile` has taken into account.
         self._generation = INVALID_GENERATION
 
     # -- failures and returns ---------------------------------------------------------------------
@@ -183,7 +183,7 @@ class Returns:
         if not state.is_recovering:
             is_new, self._generation = self._generation != state.generation, state.generation
             for pnn, past in self._past.items():
-                # `is_out` holds for one recovery. That has left the node out, or taken it back.
+                # `is_out` holds for one recovery. That has excluded or readmitted the node.
                 past.is_out = past.is_out and not is_new
                 if (
                     past.joined_s is None
@@ -200,7 +200,7 @@ class Returns:
                 self._bans.order(pnn, 0, "it is needed for a majority")
 
     def _look_at_itself(self) -> None:
-        """If all other members suspend themselves, they do not hear the leader: ban this node instead."""
+        """If all other members suspend themselves, the leader's link is at fault: ban the leader instead."""
         state = self._state
         others = state.membership.taken_in - {state.pnn}
         out = [self._past[pnn] for pnn in others if pnn in self._past and self._past[pnn].is_out]
@@ -209,7 +209,7 @@ class Returns:
         seconds = round(max(self._wait_s(past) for past in out))
         for past in out:
             past.is_out, past.times = False, 1
-        self._bans.order(state.pnn, seconds, f"no other member hears it well; {_LINK}")
+        self._bans.order(state.pnn, seconds, f"all other members lose its heartbeats; {_LINK}")
 
     # -- on the leader ----------------------------------------------------------------------------
 
@@ -273,7 +273,7 @@ class Returns:
         past = self._past.get(pnn)
         return past is not None and bool(past.trouble)
 
-    # -- in detail --------------------------------------------------------------------------------
+    # -- internals --------------------------------------------------------------------------------
 
     def _begin_wait(self, past: _Past) -> None:
         past.calm_since_s = self._state.now_s

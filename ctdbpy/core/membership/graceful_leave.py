@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The end of an orderly shutdown: the other nodes fetch what only this node's clients have changed.
+"""The last step of a graceful shutdown: the other nodes fetch the records that only this node has.
 
-A volatile record is on the node that changed it last. If that node just ended, the others would go on with
-older copies, as after a crash. So it becomes inactive first, as by `ctdb stop`. The recovery that follows
-also fetches its copies (`leader.left_copies`). That costs no further recovery: the end of a member needs one
-in any case.
+A volatile record is on the node that changed it last. If that node just exited, the others would continue
+with older copies, as after a crash. So it becomes inactive first, as by `ctdb stop`. The recovery that
+follows also fetches its copies (`recovery.inactive_copies`). That costs no further recovery: a member's
+departure needs one in any case.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from ctdbpy.wire.structures import VnnMap
 
 #: The longest wait for the others. An election and a recovery usually take a tenth of it.
 LIMIT_S: Final = 3.0
-#: How often to look whether another node is still active.
+#: How often to check whether another node is still active.
 LOOK_S: Final = 0.2
 _ASKED: Final = (Control.GETVNNMAP, Control.GET_RECMODE)
 
 
 class Farewell:
-    """Takes this node out of the cluster before it ends."""
+    """Takes this node out of the cluster before it exits."""
 
     def __init__(self, state: State, runner: Runner, routing: Routing, flags: Flags) -> None:
         self._state = state
@@ -46,7 +46,7 @@ class Farewell:
         if state.is_inactive or state.generation == INVALID_GENERATION or not self._has_successors():
             return
         if state.own.is_remote and state.is_recovering and state.membership.map_is_new:
-            # The leader is still taking this node in. It has no records, and no recovery would follow.
+            # The leader is still admitting this node. It has no records, and no recovery would follow.
             return
         until_s = state.now_s + LIMIT_S
         state.listen(SRVID_RECONFIGURE, self._heard)

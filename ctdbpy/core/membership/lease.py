@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Whether this node may serve, and how it suspends itself when it may not.
 
-To serve, a node needs a leader that it can reach, and confirmations ("leases") of other nodes that they hear
-it. If it loses either, it suspends itself at once: it freezes every database and keeps the records. Only a
-recovery by a leader with a quorum ends the suspension.
+To serve, a node needs a leader that it can reach, and a lease: enough other nodes must acknowledge its
+heartbeats. If it loses either, it suspends itself at once: it freezes every database and keeps the records.
+Only a recovery by a leader with a quorum ends the suspension.
 
 Source: docs/membership.md; docs/decisions/005.
 """
@@ -21,8 +21,8 @@ from ctdbpy.core.state import LEAVING, NOBODY, Freeze, Peer, State
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
-#: A suspended node ends its daemon if databases are not frozen after this time. Freezing needs all record
-#: locks, and local programs hold those only for moments.
+#: A suspended node exits if databases are not frozen after this time. Freezing needs all record
+#: locks, and local clients hold those only for moments.
 FROZEN_WITHIN_S: Final = 2.0
 #: How long a node in a recovery may take to get its lease.
 PATIENCE_S: Final = 0.3
@@ -30,7 +30,7 @@ PATIENCE_S: Final = 0.3
 #: databases from the other nodes.
 EXIT_NOT_STILL: Final = 75
 #: Reason until the guard says which nodes do not confirm. The log line waits `_WORDS_WITHIN_S` for it.
-_NO_LEASE: Final = "no lease: too few nodes have confirmed in time that they hear this one"
+_NO_LEASE: Final = "no lease: too few nodes have acknowledged this node's heartbeats in time"
 _WORDS_WITHIN_S: Final = 0.05
 
 
@@ -54,7 +54,7 @@ class ServeLease:
     # -- what the guard says ----------------------------------------------------------------------
 
     def lease_lost(self, text: str) -> None:
-        """Suspend: others may go on without this node. `text` is "" if the guard has not said yet why."""
+        """Suspend: others may continue without this node. `text` is "" if the guard has not said yet why."""
         state = self._state
         state.lease.is_held = False
         if not state.policy.uses_leases:
@@ -71,12 +71,15 @@ class ServeLease:
             self._say_why()
 
     def lease_held(self) -> None:
-        """Enough other nodes confirm that they hear this one."""
+        """Enough other nodes acknowledge this node's heartbeats."""
         self._state.lease.is_held = True
         self.seen()
 
     def paused(self, seconds: float) -> None:
-        """This host was paused. After `State.silence_s` the others have given it up, whatever the quorum."""
+        """This host was paused.
+
+        After `State.silence_s` the others have declared it dead, whatever the quorum.
+        """
         text = f"this host was paused for {seconds:.2f} s"
         if seconds < self._state.silence_s:
             self._state.log(LogLevel.NOTICE, text)
@@ -146,7 +149,7 @@ class ServeLease:
         if not state.policy.uses_leases:
             return ""
         if not state.lease.is_held:
-            return "too few nodes confirm that they hear this one"
+            return "too few nodes acknowledge this node's heartbeats"
         if state.leader == NOBODY:
             return "no node leads"
         if state.leader != state.pnn and not state.nodes[state.leader].is_connected:
@@ -170,7 +173,7 @@ class ServeLease:
         state = self._state
         self._say_why()
         if state.lease.suspended:
-            state.log(LogLevel.NOTICE, f"serves again after it was suspended: {state.lease.suspended}")
+            state.log(LogLevel.NOTICE, f"resumed service after a suspension: {state.lease.suspended}")
         self._enter(Service.MEMBER)
         state.lease.presumed_dead = state.lease.left_out = ""
         participants = state.membership.participants
@@ -186,12 +189,13 @@ class ServeLease:
         elif self._leaderless_s is None:
             self._leaderless_s = state.now_s + state.silence_s
             if state.policy.lock_decides and (rival := state.absent_rival()) is not None:
-                # That node has not heard this one for some time, so it would not wait for its lease to end.
+                # That node has had no heartbeat from this one for some time, so it would not wait for its
+                # lease to end.
                 self.suspend(f"no node leads, and node {rival}, which cannot be reached, may lead next")
         is_still = self._serves_nothing()
         far = self._far() if state.sites.extra_s else ()
-        # The core calls this after each step. Comparing facts is quicker than making the guard's order.
-        # `facts` must hold every input of that order. Otherwise the guard misses a change.
+        # The core calls this after each step. Comparing facts is quicker than building an `UpdateGuard`.
+        # `facts` must hold every input of that update. Otherwise the guard misses a change.
         facts = (
             *(state.leader, state.lock.is_stalled, state.policy, state.generation, state.capabilities),
             *(state.linked, state.is_inactive, state.sites.remote, is_still, far),
@@ -222,7 +226,7 @@ class ServeLease:
         return tuple((pnn, round(1000 * each), pnn in sites.leased) for pnn, each in sites.extra_s.items())
 
     def _needed(self, leased: tuple[int, ...]) -> int:
-        """How many other nodes have to confirm that they hear this one."""
+        """How many other nodes have to acknowledge this node's heartbeats."""
         state, remote = self._state, self._state.sites.remote
         return state.policy.confirmations_needed(
             [pnn for pnn in leased if pnn not in remote],
@@ -231,7 +235,7 @@ class ServeLease:
         )
 
     def _leased(self) -> tuple[int, ...]:
-        """Nodes to which the guard confirms that it hears them: connected ones that the map does not omit."""
+        """Nodes whose heartbeats the guard acknowledges: connected ones that the map does not omit."""
         state = self._state
         leader = state.peer(state.leader)
         if state.is_inactive and leader is not None and leader.is_connected:
@@ -249,8 +253,8 @@ class ServeLease:
         """Stop confirming leases to all but the new members; returns the seconds until the last one ends.
 
         Every member does so before it accepts the map, so no other node keeps a majority. Stopped
-        and banned nodes still get confirmations, because they count as witnesses. The recovery waits as long
-        for them to freeze their databases.
+        and banned nodes still get confirmations, because they count for the quorum. The recovery waits as
+        long for them to freeze their databases.
         """
         state = self._state
         if not state.policy.uses_leases or state.own.is_remote:
@@ -303,9 +307,9 @@ class ServeLease:
         return all(database.is_frozen for database in state.databases.values())
 
     def _end_unless_frozen(self) -> None:
-        """End the daemon if a database cannot be frozen: local programs could still change it.
+        """Exit if a database cannot be frozen: local clients could still change it.
 
-        Those programs end with the daemon. A freeze that keeps out all but the holders of some records is
+        Those clients exit with the daemon. A freeze that keeps out all but the holders of some records is
         enough: these usually wait for another database, which the next recovery gives them.
         """
         state = self._state
@@ -352,7 +356,7 @@ class ServeLease:
         if self._say_by_s is not None and now_s >= self._say_by_s:
             self._say_why()
         if self._frozen_by_s is not None and now_s >= self._frozen_by_s:
-            # If this host was paused, its workers have not had their time yet.
+            # If this host was paused, its workers have had no time to freeze.
             was_paused = now_s - self._frozen_by_s > REPORT_INTERVAL_S
             self._frozen_by_s = now_s + FROZEN_WITHIN_S if was_paused else None
             if not was_paused:

@@ -2,7 +2,7 @@
 """Tells the core when its lease is lost and when it is back. The daemon and the simulator both use it.
 
 The record engine and the guard each notice the end of a lease. The guard reports a new one only if it had
-noticed the loss itself. So after a loss this also keeps looking at the lease that the guard has written.
+noticed the loss itself. So after a loss this also polls the lease that the guard has written.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ LOOK_S: Final = 0.05
 
 
 class LeaseWatch:
-    """Joins what the engine and the guard know of the lease.
+    """Combines what the engine and the guard know of the lease.
 
-    has_lease: reads the lease as the engine does. later(seconds, act): calls `act` from the daemon's loop.
+    has_lease: reads the lease as the engine does. call_later: schedules a callback in the daemon's loop.
     """
 
     def __init__(
@@ -33,7 +33,7 @@ class LeaseWatch:
         self._tell = tell
         #: The core waits to be told of a lease.
         self._core_lost = False
-        #: The present guard has not reported a lease, or has reported its loss.
+        #: The current guard has not reported a lease, or has reported its loss.
         self._guard_lost = True
         self._will_look = False
 
@@ -46,7 +46,7 @@ class LeaseWatch:
         self._core_lost = False
 
     def expired(self, reason: str = "") -> None:
-        """The lease has run out. The engine has served nothing since."""
+        """The lease has expired. The engine has served nothing since."""
         self._core_lost = True
         self._look_later()
         self._tell(LeaseLost(reason))

@@ -28,7 +28,7 @@ from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.mtu import loss_text
 from ctdbpy.wire.srvids import SRVID_REMOTE_LOST
 
-#: A link that was refused because of the node's version is not tried again before, unless the node restarts.
+#: A link that was refused because of the node's version is retried after this time, or when it restarts.
 REFUSED_S: Final = 60.0
 
 _MTU_REPAIR: Final = "set the same MTU on the private interfaces of the nodes and on their switch ports"
@@ -89,7 +89,7 @@ class Links:
         self._returns.down(pnn)
         flags = node.flags | NodeFlag.DISCONNECTED | NodeFlag.UNHEALTHY
         if pnn in self._state.leaving:
-            # It was stopped only for the end of its shutdown (`Farewell`), and is not when it is back.
+            # It was stopped only for the end of its shutdown (`Farewell`), and will not be after a restart.
             flags &= ~NodeFlag.STOPPED
         self._state.set_flags(pnn, flags, reason)
         self._weigh_mtu_faults()
@@ -100,7 +100,7 @@ class Links:
             return
         takes_part = self._state.is_recovering or pnn in self._state.membership.taken_in
         if was_active and takes_part and not self._state.is_inactive and not self._is_left_out(pnn):
-            # Packets under way are lost, however quickly the link returns. Calls that wait for them are
+            # Packets in flight are lost, however quickly the link returns. Calls that wait for them are
             # repeated only in a new generation.
             self._state.want_recovery(f"the link to node {pnn} broke: {reason}")
 
@@ -115,7 +115,7 @@ class Links:
             state.send_message(state.leader, SRVID_REMOTE_LOST, U32.pack(pnn))
 
     def _is_left_out(self, pnn: int) -> bool:
-        """True if the recovery under way already goes on without this node."""
+        """True if the recovery in progress already continues without this node."""
         state = self._state
         return state.is_recovering and state.membership.map_is_new and pnn not in state.membership.members
 
@@ -158,12 +158,12 @@ class Links:
         nodes = f"node{'s' if len(pnns) > 1 else ''} {', '.join(map(str, pnns))}"
         return (
             f"{port} is blocked between {nodes} and node {own}: heartbeats use the node link, and a busy "
-            f"daemon may be taken for dead. Open {port} on node {own}; 'ctdbctl config check' there names "
+            f"daemon may be declared dead. Open {port} on node {own}; 'ctdbctl config check' there names "
             "the rule"
         )
 
     def seen_states(self, states: LinkStates) -> None:
-        """It has changed which links are secure. Links that are refused for that need an administrator."""
+        """The TLS state of links has changed. Warn about links that are refused for lack of TLS."""
         state = self._state
         before = dict(state.link_states.refused)
         state.link_states = states
@@ -176,7 +176,7 @@ class Links:
     # -- large packets ------------------------------------------------------------------------------
 
     def mtu_fault(self, seen: MtuFaultSeen) -> None:
-        """Large packets between a node and this one are lost, or that is over."""
+        """Large packets between a node and this one are lost, or pass again."""
         state, pnn, faults = self._state, seen.pnn, self._state.hearing.mtu_faults
         node = state.peer(pnn)
         if node is None:
@@ -235,8 +235,8 @@ class Links:
     def keepalive(self, heard: KeepaliveArrived) -> str:
         """Check a node's version. Returns why its link is refused, or "".
 
-        A node of another version might answer in unknown ways. Upstream's daemon ends itself if the other
-        node has run longer, so that one wrong packet could end all daemons. This one refuses the link.
+        A node of another version might answer in unknown ways. Upstream's daemon exits if the other
+        node has run longer, so that one wrong packet could stop all daemons. This one refuses the link.
         """
         state = self._state
         major, minor = state.config.version
@@ -273,11 +273,11 @@ class Links:
         return promise
 
     def file_read(self, read: NodesRead) -> None:
-        """The nodes file was read, or could not be: keep the promise of `read_file`."""
+        """The nodes file was read, or could not be: resolve the promise of `read_file`."""
         self._reads.resolve(read.read_id, read)
 
     def reload(self, read: NodesRead) -> str:
-        """Use a new nodes file: connect to new nodes, disconnect removed ones. Returns why not, or ""."""
+        """Use a new nodes file: connect to new nodes, disconnect removed ones. Returns an error, or ""."""
         state, nodes = self._state, read.nodes
         numbers = [node.pnn for node in nodes]
         if numbers != list(range(len(nodes))):

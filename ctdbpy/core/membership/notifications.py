@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Which nodes the cluster goes on with, told to programs outside of it.
+"""Runs notify.sh with node-up and node-down when the membership changes.
 
 A lost node is down only when a recovery without it has ended: before that, it was fenced if there are fence
-devices, and its leases have run out. So another cluster manager may act on this at once.
+devices, and its leases have expired. So another cluster manager may act on this at once.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class Decisions:
         self._remote: set[int] = set()
 
     def settle(self) -> None:
-        """Tell what the last recovery has changed."""
+        """Report what the last recovery has changed."""
         state = self._state
         if state.sites.remote and not state.is_recovering:
             self._settle_remote()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What each node tells the others about itself: release, features, quorum.
+"""Node profiles, which each node advertises to its peers: release, features, quorum.
 
 A node sends its profile when a link comes up and when something in it changes, so the leader knows it before
 it asks the node anything. Before each recovery the leader forwards all profiles that it has, so every member
@@ -19,13 +19,13 @@ from ctdbpy.wire.constants import Capability
 from ctdbpy.wire.profiles import PERSISTENT_HANDLES, Profile, Profiles
 from ctdbpy.wire.srvids import SRVID_PROFILES
 
-#: Feature: as leader, the node wants to know whether a copy that it has had frozen is empty.
+#: Feature: as leader, the node wants the reply to a freeze to say whether the copy is empty.
 EMPTY_COPIES: Final = "empty-copies"
 #: Feature: during a recovery, the node stores commits to the databases that are rebuilt already.
 EARLY_COMMITS: Final = "early-commits"
 #: Feature: the node keeps the histories of its databases.
 HISTORIES: Final = "histories"
-#: Feature: as holder of a lock file that decides, the node writes the generation into it.
+#: Feature: as holder of a lock file that is the quorum, the node writes the generation into it.
 LOCK_VALUE: Final = "lock-value"
 #: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
 HEALTH_CHECKS: Final = "health-checks"
@@ -42,7 +42,7 @@ FEATURES: Final = (
 
 
 def own_profile(state: State) -> Profile:
-    """What this node tells about itself. See `wire.profiles` for how to add a field."""
+    """This node's profile. See `wire.profiles` for how to add a field."""
     generation, shut_out = state.sites.shut_out
     rare = {
         "term": state.leadership.term.text if state.leadership.term else "",
@@ -109,8 +109,8 @@ class NodeProfiles:
             if own != state.profiles.get(state.pnn):
                 state.profiles[state.pnn] = own
                 self._told.clear()
-            # `leader.agreeing` may have changed the stored profile already. Remote nodes learn of a new
-            # agreement only from this message.
+            # `recovery.joint_quorum` may have changed the stored profile already. Remote nodes learn of a new
+            # quorum config only from this message.
             self._told -= state.sites.remote
         if state.linked != self._told:
             data = Profiles((state.profiles[state.pnn],)).pack()
@@ -119,7 +119,7 @@ class NodeProfiles:
             self._told = set(state.linked)
 
     def link_down(self, pnn: int) -> None:
-        """Drop what a lost node said: it may return with another release."""
+        """Drop a lost node's profile: it may return with another release."""
         self._told.discard(pnn)
         if pnn != self._state.pnn:
             self._state.profiles.pop(pnn, None)
@@ -144,7 +144,7 @@ class NodeProfiles:
 
 
 def was_shut_out(state: State, pnn: int, generation: int) -> bool:
-    """True if some node says that this generation went on without the remote node `pnn`."""
+    """True if some node says that this generation continued without the remote node `pnn`."""
     said = (profile.get("shut_out").split() for profile in state.profiles.values())
     return any(words[:1] == [str(generation)] and str(pnn) in words[1:] for words in said)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""This node's copy of the agreement on what nodes need in order to serve.
+"""This node's copy of the quorum configuration.
 
 It comes from the leader and is kept on disk. So it binds this node also after a restart with other files,
 alone or among others.
@@ -17,12 +17,12 @@ from ctdbpy.core.procedures import Pending, Promise
 from ctdbpy.core.quorum import Agreement
 from ctdbpy.core.state import State
 
-#: After a failed write, the agreement is written again after this time.
+#: After a failed write, the quorum config is written again after this time.
 AGAIN_S: Final = 10.0
 
 
 class Agreements:
-    """Takes a new agreement, and keeps it on disk."""
+    """Accepts and persists new quorum configurations."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -30,17 +30,17 @@ class Agreements:
         self._again_s: float | None = None
 
     def refusal(self, agreement: Agreement) -> str:
-        """Why this node must not take the agreement, "" if it may.
+        """Why this node must not accept the quorum config, "" if it may.
 
-        It may take one with a higher number, and the one that it has already.
+        It may accept a higher version, and the one that it has already.
         """
         own = self._state.agreement
         if agreement.number > own.number or agreement == own:
             return ""
-        return f"it follows the agreement {own.text!r} already, and {agreement.text!r} is not newer"
+        return f"it has quorum configuration {own.text!r} already, and {agreement.text!r} is not newer"
 
     async def take(self, agreement: Agreement) -> str:
-        """Write the agreement to disk, then follow it. Returns why not, or ""."""
+        """Write the quorum config to disk, then apply it. Returns an error, or ""."""
         state = self._state
         if agreement == state.agreement or (reason := self.refusal(agreement)):
             return "" if agreement == state.agreement else reason
@@ -48,9 +48,9 @@ class Agreements:
         if reason := self.refusal(agreement):
             return reason
         if error:
-            # Follow it all the same, or the recovery would never end. The missing file matters only if this
+            # Apply it anyway, or the recovery would never end. The missing file matters only if this
             # node restarts before it is written.
-            state.log(LogLevel.ERROR, f"cannot write the quorum agreement to disk: {error}; trying again")
+            state.log(LogLevel.ERROR, f"cannot write the quorum configuration: {error}; trying again")
             self._again_s = state.now_s + AGAIN_S
         if agreement != state.agreement:
             state.agree(agreement)
@@ -59,12 +59,12 @@ class Agreements:
         return ""
 
     def follow(self, agreement: Agreement) -> None:
-        """Follow an agreement that is in force already, and write it to disk afterwards."""
+        """Apply a quorum config that is in force already, and write it to disk afterwards."""
         self._state.agree(agreement)
         self._again_s = self._state.now_s
 
     def kept(self, kept: AgreementKept) -> None:
-        """An agreement was written to disk, or could not be."""
+        """A quorum config was written to disk, or could not be."""
         self._writes.resolve(kept.keep_id, kept.error)
 
     @property

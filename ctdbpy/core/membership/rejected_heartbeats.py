@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Heartbeats that this node refuses, and nodes that do not sign theirs.
+"""Heartbeats that this node rejects, and nodes that do not sign theirs.
 
-Each kind of refusal is logged once an hour for each sender. The counts are kept for metrics.
+Each kind of rejection is logged once an hour for each sender. The counts are kept for metrics.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from ctdbpy.core.state import State
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.structures import Profile, Profiles
 
-#: How long a refusal that goes on is not logged again.
+#: A continuing rejection is logged again after this time.
 AGAIN_S: Final = 3600.0
 #: A few old heartbeats are just late. This many within a second mean that a host replays recorded ones.
 OLD_MIN: Final = 20
@@ -73,7 +73,7 @@ class Refusals:
         state.log(LogLevel.WARNING, text)
 
     def report(self) -> Profiles:
-        """For each sender: whether its heartbeats are signed, and how many were refused, by reason."""
+        """For each sender: whether its heartbeats are signed, and how many were rejected, by reason."""
         state = self._state
         fields: dict[int, dict[str, str]] = {}
         for node in state.others():

@@ -36,7 +36,7 @@ def refuse(reason: str, status: int = FAILED) -> Reply:
 
 @dataclass(frozen=True, slots=True)
 class ClientAsker:
-    """A local program waits for the answer."""
+    """A local client waits for the answer."""
 
     client_id: int
     reqid: int
@@ -65,8 +65,8 @@ class Request:
     """A control for this node.
 
     pnn: The node that sent it; this node for local clients and its own procedures.
-    client: The local program that sent it, None if a daemon did.
-    asker: Where the answer goes, None if none is wanted.
+    client: The local client that sent it, None if a daemon did.
+    requester: Where the answer goes, None if none is wanted.
     """
 
     control: ReqControl

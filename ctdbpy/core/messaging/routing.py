@@ -60,7 +60,7 @@ class Routing:
     # -- in -------------------------------------------------------------------------------------
 
     def client_control(self, client: Client, control: ReqControl) -> None:
-        """A local program has sent a control, for any node."""
+        """A local client has sent a control, for any node."""
         state = self._state
         wants_reply = not control.flags & _NOREPLY
         destnode = state.pnn if control.destnode == CURRENT_NODE else control.destnode
@@ -180,7 +180,7 @@ class Routing:
         """The number of controls that other nodes have not answered yet."""
         return len(self._pending)
 
-    # -- in detail ------------------------------------------------------------------------------
+    # -- internals ------------------------------------------------------------------------------
 
     def _pass_on(self, pnn: int, control: ReqControl, client: Client, asker: Asker) -> None:
         state = self._state
@@ -217,8 +217,8 @@ class Routing:
     def _pass_back(self, pnn: int, opcode: int, asker: Asker, reply: Reply) -> None:
         """Give a client the answer of another node.
 
-        After any error, smbd takes a process for dead and removes its locks. A broken link between sites does
-        not stop both ends at once. So processes there count as alive until the leader goes on without them.
+        After any error, smbd considers a process dead and removes its locks. A broken link between sites does
+        not stop both ends at once. So processes there count as alive until the leader continues without them.
         """
         state = self._state
         if opcode in _ABOUT_PROCESSES and reply.error in (NOT_CONNECTED, DISCONNECTED):

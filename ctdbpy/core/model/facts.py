@@ -15,10 +15,10 @@ from ctdbpy.wire.structures import VnnMap
 
 @dataclass(slots=True)
 class Lease:
-    """This node's permission to serve. `membership.serve_lease` changes it."""
+    """This node's permission to serve. `membership.lease` changes it."""
 
     service: Service = Service.STARTING
-    #: Enough nodes confirm that they hear this one (`inputs.LeaseHeld`), or none has to.
+    #: Enough nodes acknowledge this node's heartbeats (`inputs.LeaseHeld`), or none has to.
     is_held: bool = False
     #: Why this node is suspended, "" if it is not.
     suspended: str = ""
@@ -26,7 +26,7 @@ class Lease:
     suspensions: int = 0
     #: Why others may have taken over this node's addresses, "" if they have not. A recovery clears it.
     presumed_dead: str = ""
-    #: Why the sessions of a silent node cannot go on, "" if they may. A recovery clears it.
+    #: Why the connections on silenced addresses must be reset, "" if they may stay. A recovery clears it.
     left_out: str = ""
     #: When this host was last found to have been paused for longer than a lease lasts.
     last_pause_s: float = 0.0
@@ -34,9 +34,9 @@ class Lease:
 
 @dataclass(slots=True)
 class Hearing:
-    """What the guard and the links say about the other nodes. `membership.links` changes it."""
+    """The liveness of the other nodes, from heartbeats and links. `membership.links` changes it."""
 
-    #: By pnn: how the guard sees each other node. Nodes that it never heard are missing.
+    #: By pnn: how the guard sees each other node. Nodes that never sent a heartbeat are missing.
     peers: dict[int, PeerState] = field(default_factory=dict)
     #: Nodes whose UDP heartbeats are blocked, so that heartbeats come only over the node link.
     blocked: set[int] = field(default_factory=set)
@@ -44,7 +44,7 @@ class Hearing:
     mtu_faults: dict[int, MtuFault] = field(default_factory=dict)
     #: These nodes outnumber this one and those that it has links to, so the fault is on this side.
     has_wrong_mtu: bool = False
-    #: By pnn: since when the guard has heard its heartbeats without a break.
+    #: By pnn: since when the guard has received its heartbeats without a break.
     since_s: dict[int, float] = field(default_factory=dict)
     #: By pnn: since when its link has been broken. This node has not confirmed its lease since then.
     link_broken_since_s: dict[int, float] = field(default_factory=dict)
@@ -58,19 +58,19 @@ class Hearing:
 class SiteFacts:
     """Facts of a cluster over several sites. All fields are empty in a cluster without sites."""
 
-    #: The main site, and the nodes that are not there. They follow from the files and the agreement.
+    #: The main site, and the nodes that are not there. They follow from the files and the quorum config.
     main: str = ""
     remote: frozenset[int] = frozenset()
-    #: Remote nodes that take part in the present generation.
+    #: Remote nodes that take part in the current generation.
     members: frozenset[int] = frozenset()
     #: A generation, and the nodes that were shut out of it. Their volatile copies of it do not count.
     shut_out: tuple[int, frozenset[int]] = (INVALID_GENERATION, frozenset())
-    #: By pnn, from `membership.distances`: the round trip, and how much longer than other nodes that node may
+    #: By pnn, from `sites.rtt`: the RTT, and how much longer than other nodes that node may
     #: be silent at most.
     round_trip_s: dict[int, float] = field(default_factory=dict)
     extra_s: dict[int, float] = field(default_factory=dict)
-    #: On the leader, from `leader.remote_nodes`: remote nodes that get leases. By pnn: when the last lease
-    #: ends that this leader has given, and the last from an earlier leader or for a longer round trip.
+    #: On the leader, from `sites.remote_nodes`: remote nodes that get leases. By pnn: when the last lease
+    #: ends that this leader has given, and the last from an earlier leader or for a longer RTT.
     leased: set[int] = field(default_factory=set)
     leased_until_s: dict[int, float] = field(default_factory=dict)
     inherited_until_s: dict[int, float] = field(default_factory=dict)
@@ -78,10 +78,10 @@ class SiteFacts:
 
 @dataclass(slots=True)
 class LockFacts:
-    """What this node sees of the cluster lock: see `wire.profiles`. `leader` changes it."""
+    """What this node sees of the cluster lock: see `wire.profiles`. `membership.election` changes it."""
 
     view: str = ""
-    #: Why that cannot be the lock of the other nodes, "" if it can.
+    #: Why this node suspects that it locks another file than its peers, "" if it does not.
     doubt: str = ""
     #: The file system of the lock file, if no other host can see that file system.
     disk: str = ""
@@ -96,7 +96,7 @@ class LockFacts:
 
     @property
     def is_shown_shared(self) -> bool:
-        """False if the lock lies on a disk of this host, and no other node has been seen to use it."""
+        """False if the lock is on a disk of this host, and no other node has been seen to use it."""
         return self.disk in ("", self.shared_disk)
 
 
@@ -104,7 +104,7 @@ class LockFacts:
 class Disk:
     """What the disk heartbeat says. `fencing.shared_disk` changes it."""
 
-    #: This node's way to the shared disk. None: there is no disk heartbeat, or nothing is known yet.
+    #: This node's path to the shared disk. None: there is no disk heartbeat, or nothing is known yet.
     state: DiskState | None = None
     #: Why this node gives up its addresses: it alone has lost the disk. "" if that is not so.
     lost: str = ""
@@ -121,7 +121,7 @@ class Membership:
     trusted_generations: set[int] = field(default_factory=set)
     #: Generation of the last map that this node was given, even if it had to drop that map since.
     last_generation: int = INVALID_GENERATION
-    #: The recovery under way has set its map, which says which nodes take part.
+    #: The recovery in progress has set its map, which says which nodes take part.
     map_is_new: bool = False
     #: Nodes that may serve: those of the current map, and of maps that recoveries have set since.
     may_serve: set[int] = field(default_factory=set)
@@ -179,7 +179,7 @@ class Membership:
         self.trusted_generations.clear()
 
     def exclude(self, pnns: Iterable[int], now_s: float) -> None:
-        """The map leaves out exactly these connected nodes. Without any: the next leader may take in all."""
+        """The map leaves out exactly these connected nodes. Without any: the next leader may admit all."""
         self.excluded_since_s = {pnn: self.excluded_since_s.get(pnn, now_s) for pnn in pnns}
 
 

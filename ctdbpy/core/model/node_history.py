@@ -21,10 +21,10 @@ FLAGS: Final = "flags"
 SUSPENDED: Final = "suspended"
 #: Kind of a problem that an administrator has to solve although the node serves.
 TROUBLE: Final = "trouble"
-#: A node reports no more problems than this.
+#: A node reports no more warnings than this.
 TROUBLES_MAX: Final = 6
 
-#: Stands for a reason until the node itself has sent one (`membership.reasons`).
+#: A placeholder reason until the node itself has sent one (`membership.flag_reasons`).
 SAYS_SO: Final = "it says so itself"
 
 
@@ -72,7 +72,7 @@ class NodeHistory:
     def trouble(
         self, wall_us: int, flags: NodeFlag, what: str, text: str, *, is_urgent: bool = False
     ) -> None:
-        """Report a problem of this node. An empty `text` ends it. what: names the problem."""
+        """Set the warning with this key. An empty `text` clears it."""
         known = self._troubles.get(what)
         if text and (known is None or known.text != reason_text(text)):
             self._troubles[what] = replace(self.note(wall_us, TROUBLE, self._pnn, flags, text), flags=0)
@@ -84,7 +84,7 @@ class NodeHistory:
 
     @property
     def troubles(self) -> tuple[Reason, ...]:
-        """The problems of this node: urgent ones, then the oldest."""
+        """The warnings of this node: urgent ones, then the oldest."""
         return tuple(self._troubles.values())[:TROUBLES_MAX]
 
     def set_clock(self, ahead_us: int) -> None:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""This node's own events with their numbers, for programs that follow what happens in the cluster.
+"""This node's numbered event log, for clients that watch the cluster.
 
-Numbers only rise, also when the daemon starts anew. So a program that has read up to a number gets each later
-event once. Source: docs/decisions/014-events-by-node-and-number.md.
+Numbers only increase, also across restarts of the daemon. So a client that has read up to a number gets each
+later event once. Source: docs/decisions/014-events-by-node-and-number.md.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from ctdbpy.core.quorum import Agreement, Quorum
 
 @dataclass(frozen=True)
 class Policy:
-    """The rules for node `pnn` under one agreement. The defaults are those of a majority.
+    """The rules for node `pnn` under one quorum config. The defaults are those of a majority.
 
     has_lock: its configuration names a cluster lock.
     """
@@ -28,12 +28,12 @@ class Policy:
 
     #: The node takes part in elections.
     votes = True
-    #: Whichever node takes the cluster lock may go on without the others.
+    #: Whichever node takes the cluster lock may continue without the others.
     lock_decides = False
 
     @property
     def uses_leases(self) -> bool:
-        """True if a node serves only while others confirm that they hear it, and may be fenced otherwise."""
+        """True if a node serves only while others acknowledge its heartbeats, and may be fenced otherwise."""
         return self.agreement.quorum is not Quorum.NONE
 
     @property
@@ -51,7 +51,7 @@ class Policy:
         return self.agreement.is_met_by(voters)
 
     def confirmations_needed(self, confirming: Collection[int], linked: int, *, has_leader: bool) -> int:
-        """How many nodes have to confirm that they hear this one, beside its leader.
+        """How many nodes have to acknowledge this node's heartbeats, beside its leader.
 
         confirming: the nodes of the main site whose confirmations count. linked: how many have a link.
         has_leader: a node leads, and can show that it holds the lock if it needs that.
@@ -75,7 +75,7 @@ class Policy:
 
 
 #: The one obstacle that usually passes within moments, so that an election waits for the node.
-NO_MAJORITY = "no majority confirms that it hears this node"
+NO_MAJORITY = "no majority acknowledges its heartbeats"
 
 
 class NoQuorum(Policy):
@@ -101,7 +101,7 @@ class Lock(Policy):
     lock_decides = True
 
     def confirmations_needed(self, confirming: Collection[int], linked: int, *, has_leader: bool) -> int:
-        # Without a leader any node may take the lock next, and would go on without those it does not hear.
+        # Without a leader any node may take the lock next, and would continue without those it cannot reach.
         return max(self.agreement.others_needed(self.pnn, confirming), 0 if has_leader else linked)
 
     def obstacle_to_leading(
@@ -132,6 +132,6 @@ class RemoteSite(Policy):
 
 
 def policy_for(agreement: Agreement, pnn: int, *, has_lock: bool, is_remote: bool) -> Policy:
-    """The policy of a node that follows this agreement."""
+    """The policy of a node that follows this quorum config."""
     kinds = {Quorum.NONE: NoQuorum, Quorum.MAJORITY: Majority, Quorum.LOCK: Lock}
     return (RemoteSite if is_remote else kinds[agreement.quorum])(agreement, pnn, has_lock)

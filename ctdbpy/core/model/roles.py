@@ -2,7 +2,7 @@
 """The states of the membership machine, and the transitions between them.
 
 A node has a role, which says what it knows about the leader, and a service state, which says whether it may
-serve. `leader.election` changes the first, `membership.serve_lease` the second.
+serve. `membership.election` changes the first, `membership.lease` the second.
 
 Source: docs/membership.md.
 """
@@ -55,7 +55,7 @@ class Service(Enum):
     STARTING = "starting"
     #: It has had its leases since its last recovery. It serves unless it recovers, is stopped or is banned.
     MEMBER = "member"
-    #: Other nodes may have gone on without it. Its databases are frozen.
+    #: Other nodes may have continued without it. Its databases are frozen.
     SUSPENDED = "suspended"
 
 
@@ -101,7 +101,7 @@ class Leadership:
     """A node's role, and what it knows in that role.
 
     leader: the leader, or the winner that is awaited. In other roles there is none.
-    term: of the last leader that this node was, or heard itself. None if that leader had no term.
+    term: of the last leader that this node was, or followed. None if that leader had no term.
     informant: with CUT_OFF, the node that named the leader.
     """
 

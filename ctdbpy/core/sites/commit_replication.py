@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The leader sends commits on to a remote node, in the order in which it has stored them.
+"""The leader replicates commits to a remote node, in the order in which it has stored them.
 
-If the node refuses one, it gets a whole copy of that database. Its programs wait for the database meanwhile,
-and all other nodes go on.
+If the node refuses one, it gets a whole copy of that database. Its clients wait for the database meanwhile,
+and all other nodes continue.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.histories import DbHistory
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
-#: Most bytes of commits that a node has not confirmed. Beyond that it is too slow to take part.
+#: Maximum number of bytes of commits that a node has not confirmed. Beyond that it is too slow to take part.
 BEHIND_BYTES_MAX: Final = 64 << 20
-#: Most bytes of a database that the leader holds in memory for a remote node.
+#: Maximum number of bytes of a database that the leader holds in memory for a remote node.
 COPY_BYTES_MAX: Final = 1 << 30
-#: The leader waits for the node after this many buffers of a copy, so that no step times out on a slow line.
+#: The leader waits for the node after this many buffers of a copy, so that no step times out on a slow link.
 BUFFERS_AHEAD: Final = 4
 _PULL: Final = struct.Struct("=II")
 _LATE: Final = Outcome(status=-1, error="the worker did not answer in time")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Which site is the main one, and which remote nodes take part in the present generation.
+"""Which site is the main one, and which remote nodes take part in the current generation.
 
-The main site is where the nodes of the agreement are. A promotion is an agreement that a remote site makes by
-itself, with a far higher number. Every node that hears of it follows it.
+The main site is where the voters are. A promotion is a quorum config that a remote site makes by
+itself, with a far higher version. Every node that learns of it adopts it.
 
 Source: docs/decisions/020.
 """
@@ -18,10 +18,10 @@ from ctdbpy.core.membership.quorum_config import Agreements
 from ctdbpy.core.quorum import Agreement, Rule, parse_agreement
 from ctdbpy.core.state import State
 
-#: A promotion raises the agreement's number beyond the next multiple of this. The old main site may have made
+#: A promotion raises the version beyond the next multiple of this. The old main site may have made
 #: changes that the promoted one does not know, but not that many.
 PROMOTION: Final = 1_000_000
-#: Two sites that are promoted without knowing of each other get numbers that differ by at least this.
+#: Two sites that are promoted without knowing of each other get versions that differ by at least this.
 _PER_NODE: Final = 1000
 
 
@@ -34,7 +34,7 @@ class Sites:
         self._serve_lease = serve_lease
         self._remote = state.sites.remote
         self._profile_changes = 0
-        #: Another site went on without this node. `Components.settle` declares its copies invalid.
+        #: Another site continued without this node. `Components.settle` declares its copies invalid.
         self.is_outdated = False
 
     def set_members(self, generation: int, members: Collection[int]) -> str:
@@ -53,7 +53,7 @@ class Sites:
         return ""
 
     async def promote(self) -> str:
-        """Make this node's site the main one. Returns why not, or ""."""
+        """Make this node's site the main one. Returns an error, or ""."""
         state = self._state
         if not state.own.is_remote:
             return f"node {state.pnn} is at no remote site"
@@ -72,7 +72,7 @@ class Sites:
         return await self._agreements.take(Agreement(number, rule))
 
     def settle(self) -> None:
-        """Learn agreements from other nodes. Stop serving if nodes have joined or left the main site."""
+        """Learn quorum configs from other nodes. Stop serving if nodes have joined or left the main site."""
         state = self._state
         if self._profile_changes != state.profile_changes:
             self._profile_changes = state.profile_changes

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Takes back the records of lost remote nodes, while all other records are served.
+"""Reclaims the records of lost remote nodes, while all other records are served.
 
 Each record that went to a remote node passed its lmaster, which has kept a copy. That copy counts again.
 The leader has all nodes of the main site do each step before any does the next. If a step fails, it recovers.
@@ -21,7 +21,7 @@ from ctdbpy.core.state import Database, State
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.sites import ReclaimStep
 
-#: The time limit for one step. With so many records that a step takes longer, a recovery is faster.
+#: The timeout for one step. With so many records that a step takes longer, a recovery is faster.
 LIMIT_S: Final = 5.0
 _PAUSE_S: Final = 0.001
 _TRAVERSE: Final = struct.Struct("=IIB")
@@ -30,7 +30,7 @@ _INTERRUPTED: Final = "a recovery has begun"
 
 
 class Reclaims:
-    """This node's part when all remote members leave the present generation."""
+    """This node's part when all remote members leave the current generation."""
 
     def __init__(self, state: State, runner: Runner, jobs: Jobs) -> None:
         self._state = state
@@ -60,17 +60,17 @@ class Reclaims:
         lost, until_s = sorted(state.sites.members), state.now_s + LIMIT_S
         state.shut_out(state.shut_out_now() | state.sites.members)
         for pnn in state.linked.intersection(lost):
-            # Packets that are under way must not arrive after the node has entered this generation again.
+            # Packets that are in flight must not arrive after the node has entered this generation again.
             state.emit(Disconnect(pnn, "the leader goes on without it"))
         self._found.clear()
         for database in [each for each in state.databases.values() if each.is_volatile]:
             if (keys := state.records.take_lent(database.db_id)) is not None:
                 self._found.extend((database.db_id, key) for key in keys)
                 continue
-            # One search at a time, so that clients keep their share of the processors.
+            # One search at a time, so that clients keep their share of the CPUs.
             for pnn in lost:
                 if problem := await self._search(database, pnn, until_s):
-                    return f"cannot take back the records of {database.name!r}: {problem}"
+                    return f"cannot reclaim the records of {database.name!r}: {problem}"
         return ""
 
     async def _search(self, database: Database, pnn: int, until_s: float) -> str:
@@ -101,7 +101,7 @@ class Reclaims:
             if state.is_recovering or state.generation != generation:
                 return _INTERRUPTED
             if state.now_s > until_s:
-                return f"cannot take back {len(found)} records: {_LATE.error}"
+                return f"cannot reclaim {len(found)} records: {_LATE.error}"
             for _ in range(min(STEP, len(found))):
                 if not state.records.reclaim(*(record := found.popleft())):
                     found.append(record)

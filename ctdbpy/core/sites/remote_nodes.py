@@ -2,11 +2,11 @@
 """How the leader handles remote nodes. They take no part in recoveries, which need many round trips.
 
 Before a recovery, the leader stops each remote member and fetches its records, or waits until its lease has
-ended. The main site then recovers alone, with these records. Afterwards the leader takes each remote node in
+expired. The main site then recovers alone, with these records. Afterwards the leader admits each remote node
 while the main site serves. That node begins without volatile records.
 
-If all remote members are lost and nothing else has happened, there is no recovery: the main site takes their
-records back while it serves (`records.reclaims`).
+If all remote members are lost and nothing else has happened, there is no recovery: the main site reclaims
+their records while it serves (`sites.reclaims`).
 
 Source: docs/decisions/020.
 """
@@ -38,11 +38,11 @@ from ctdbpy.wire.sites import Reclaim, ReclaimStep, RemoteCopy
 from ctdbpy.wire.srvids import SRVID_RECONFIGURE
 from ctdbpy.wire.structures import TransDb, VnnMap
 
-#: How long a node waits to be taken in, by the number of its failures in a row. The last value repeats.
+#: How long a node waits to be admitted, by the number of its failures in a row. The last value repeats.
 WAITS_S: Final = (0.0, 0.0, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
 #: A member's failures are forgotten after this time.
 STEADY_S: Final = 3.0
-#: From this many failures in a row, administrators are told.
+#: From this many failures in a row, the leader sets a warning.
 FAILURES_TO_REPORT: Final = 4
 
 
@@ -54,7 +54,7 @@ class _Remote:
     may_hold: bool = True
     #: The node has confirmed that it serves.
     is_serving: bool = False
-    #: STAND_BY has failed. The next recovery goes on without the node, when its lease has ended.
+    #: STAND_BY has failed. The next recovery continues without the node, when its lease has expired.
     is_given_up: bool = False
     #: A recovery was made for databases that only this node has.
     has_caused_recovery: bool = False
@@ -62,13 +62,13 @@ class _Remote:
     fetched: Fetched | None = None
     #: By database: the generation of its copy, if that has the same history as the main site's.
     current: Mapping[int, int] = field(default_factory=dict)
-    #: Takes the node in, and then sends it commits.
+    #: Admits the node, and then sends it commits.
     procedure: Procedure[None] | None = None
     forwarding: Forwarding | None = None
 
 
 class RemoteNodes:
-    """Stops remote nodes before recoveries, and takes them in afterwards."""
+    """Stops remote nodes before recoveries, and admits them afterwards."""
 
     def __init__(
         self,
@@ -88,11 +88,11 @@ class RemoteNodes:
         self._histories = histories
         self._taken_in = taken_in
         self._nodes: dict[int, _Remote] = {}
-        #: The generation into which nodes are taken. Invalid until this leader's next recovery is done.
+        #: The generation into which nodes are admitted. Invalid until this leader's next recovery is done.
         self._generation = INVALID_GENERATION
         #: By database: how often it had been thawed after that recovery. A wipe or restore thaws it again.
         self._thaws: dict[int, int] = {}
-        #: Equals `reason` if a member is lost, and its records may be taken back without a recovery.
+        #: Equals `reason` if a member is lost, and its records may be reclaimed without a recovery.
         self._reclaim_reason = ""
         self._rounds = 0
         #: Nodes are admitted one at a time. Done when the last admission has ended.
@@ -101,7 +101,7 @@ class RemoteNodes:
         self.reason = ""
 
     def settle(self, *, leads: bool) -> None:
-        """Take in nodes that are ready, and note members that are lost."""
+        """Admit nodes that are ready, and note members that are lost."""
         state, sites = self._state, self._state.sites
         remote = sites.remote if leads else frozenset()
         if not remote and not self._nodes:
@@ -127,13 +127,13 @@ class RemoteNodes:
                 node.procedure = self._runner.spawn(f"take in node {pnn}", self._take_in_and_keep(pnn, node))
 
     def lost(self, pnn: int, why: str) -> None:
-        """If this node is a remote member, the main site has to take its records back."""
+        """If this node is a remote member, the main site has to reclaim its records."""
         if pnn in self._nodes and pnn in self._state.sites.members and not self.reason:
             self.reason = self._reclaim_reason = f"remote node {pnn} does not take part any more: {why}"
             self._nodes[pnn].failures += 1
 
     def asks_for_recovery(self, pnn: int) -> None:
-        """Count a remote member as lost. A request that it sent before it was taken in is ignored."""
+        """Count a remote member as lost. A request that it sent before it was admitted is ignored."""
         if pnn in self._nodes and self._nodes[pnn].is_serving:
             self.lost(pnn, "it asks for a recovery")
 
@@ -154,7 +154,7 @@ class RemoteNodes:
         await self._runner.gather("stop remote nodes", stops)
 
     def wait_s(self) -> float:
-        """Seconds until the leases have ended of all remote nodes that the leader could not stop."""
+        """Seconds until the last lease expires among the remote nodes that the leader could not stop."""
         return max(map(self._state.remote_lease_s, self._unstopped()), default=0.0)
 
     def reclaim_reason(self) -> str:
@@ -164,7 +164,7 @@ class RemoteNodes:
         return self._reclaim_reason if is_serving and not self.fetched() else ""
 
     async def reclaim(self) -> None:
-        """Have the main site take back the records of the remote members. Their leases must have ended."""
+        """Have the main site reclaim the records of the remote members. Their leases must have ended."""
         state, asking = self._state, self._asking()
         began_s, reason, self._reclaim_reason = state.now_s, self._reclaim_reason, ""
         lost = state.sites.members
@@ -173,16 +173,16 @@ class RemoteNodes:
             for step in ReclaimStep:
                 await asking.all(nodes, Control.RECLAIM, Reclaim(self._generation, step).pack())
         except Failed as failure:
-            state.log(LogLevel.NOTICE, f"a recovery has to take back the records of remote nodes: {failure}")
+            state.log(LogLevel.NOTICE, f"a recovery has to reclaim the records of remote nodes: {failure}")
             return
         self.reason = ""
         for pnn in self._nodes.keys() & lost:
             self._nodes[pnn].may_hold = self._nodes[pnn].is_given_up = False
         state.send_message(BROADCAST_CONNECTED, SRVID_RECONFIGURE, b"")
-        state.log(LogLevel.NOTICE, f"records taken back in {state.now_s - began_s:.3f} s: {reason}")
+        state.log(LogLevel.NOTICE, f"records reclaimed in {state.now_s - began_s:.3f} s: {reason}")
 
     def fetched(self) -> dict[int, Fetched]:
-        """The copies of the stopped nodes. A copy is left out once the main site has taken it back."""
+        """The copies of the stopped nodes. A copy is excluded once the main site has reclaimed it."""
         found = {}
         for pnn, node in self._nodes.items():
             if node.fetched is not None:
@@ -195,7 +195,7 @@ class RemoteNodes:
         return found
 
     def discard(self, pnn: int) -> None:
-        """A recovery has failed because of this node's copies. The next one goes on without them."""
+        """A recovery has failed because of this node's copies. The next one continues without them."""
         if pnn in self._nodes:
             self._nodes[pnn].fetched = Fetched({}, {})
 
@@ -238,7 +238,7 @@ class RemoteNodes:
             node.procedure.cancel()
         node.procedure, node.forwarding, node.is_serving = None, None, False
 
-    # -- taking a node in ---------------------------------------------------------------------------
+    # -- admitting a node ---------------------------------------------------------------------------
 
     @property
     def _may_take_in(self) -> bool:
@@ -246,7 +246,7 @@ class RemoteNodes:
         return not self.reason and not state.is_recovering and state.generation == self._generation
 
     async def _take_in_and_keep(self, pnn: int, node: _Remote) -> None:
-        """Take a node in, and send it commits for as long as it is a member."""
+        """Admit a node, and send it commits for as long as it is a member."""
         state = self._state
         if wait_s := WAITS_S[min(node.failures, len(WAITS_S) - 1)]:
             self._end_lease(pnn)
@@ -380,7 +380,7 @@ class RemoteNodes:
         self.lost(pnn, reply.error or "it does not serve")
 
     def stored(self, database: Database, buffer: bytes) -> None:
-        """The leader has stored a commit: send it on to the remote nodes."""
+        """The leader has stored a commit: replicate it to the remote nodes."""
         for node in self._nodes.values():
             if node.forwarding is not None:
                 node.forwarding.add(database, buffer)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Measures the round trip to remote nodes, so that they get more time before they count as lost.
+"""Measures the RTT to remote nodes, so that they get more time before they count as lost.
 
 The confirmation of a heartbeat comes back after a round trip, so a lease is longer by up to that much. Nodes
-of the main site do not measure each other: their time limits are the same as without sites.
+of the main site do not measure each other: their timeouts are the same as without sites.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import NodeFlagChange, NodeMap
 
-#: How often a node is measured, and how many results count.
+#: How often a node is measured, and how many samples count.
 EVERY_S: Final = 1.0
 RESULTS: Final = 9
-#: The most extra time, and that of a node that was not measured yet. A new leader relies on this limit.
+#: The maximum extra timeout, and that of a node that was not measured yet. A new leader relies on this limit.
 EXTRA_MAX_S: Final = 1.5
-#: The extra time changes in steps of this length. It falls by one step at a time, so leases that were given
-#: before still end before the node counts as lost.
+#: The extra timeout changes in steps of this length. It falls by one step at a time, so leases that were
+#: given before still end before the node counts as lost.
 STEP_S: Final = 0.01
-#: With up to this many results it falls at once. One lost packet on a new link would otherwise lengthen
+#: With up to this many samples it falls at once. One lost packet on a new link would otherwise lengthen
 #: leases for a minute.
 FIRST_RESULTS: Final = 5
 
@@ -73,7 +73,7 @@ class Distances:
     def _follow(self, pnn: int, results: deque[float]) -> None:
         state, sites = self._state, self._state.sites
         # On a busy link, half of the answers may wait behind a lost packet. Heartbeats do not. So the slow
-        # round trip is estimated from the fastest quarter of the results.
+        # RTT is estimated from the fastest quarter of the samples.
         fastest_s, quarter_s = min(results), sorted(results)[len(results) // 4]
         extra_s = min(2 * quarter_s - fastest_s + STEP_S, EXTRA_MAX_S)
         if len(results) > FIRST_RESULTS:

@@ -22,9 +22,9 @@ UNSEEN_S: Final = 1.0
 
 
 class NoHealthyClientCutOff(Checker):
-    """A node that could go on serving an address releases it only for a better node, or for balance.
+    """A node that could continue serving an address releases it only for a better node, or for balance.
 
-    Not judged are addresses that an administrator adds and deletes, moves by the deterministic allocation,
+    Exempt are addresses that an administrator adds and deletes, moves by the deterministic allocation,
     and nodes that are, or have just been, suspended, banned or stopped.
     """
 

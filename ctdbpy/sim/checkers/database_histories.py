@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The rules for copies of the persistent database that have different pasts. They look at the disks."""
+"""Invariants for diverged copies of the persistent database. They are checked on the nodes' disks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class LineageChecker(Checker):
         nodes = self.history.nodes
         self._destroyed |= self.missing([*_copies(nodes), *_kept(nodes)])
         if (count := node.local_disk.acknowledged) is not None:
-            # A commit that was under way at the snapshot is unfinished again.
+            # A commit that was in flight at the snapshot is unfinished again.
             others = _copies([each for each in nodes if each is not node])
             self._destroyed |= self.missing([*others, *_kept(nodes)]) & {*self.lineage.acknowledged[count:]}
 
@@ -49,16 +49,16 @@ class NothingVanishes(LineageChecker):
 
 
 class StaleNodesWait(LineageChecker):
-    """Only a failover may go on without an acknowledged commit, restore or wipe.
+    """Only a failover may continue without an acknowledged commit, restore or wipe.
 
     So nodes that have booted wait for a newer copy, and an older copy never wins against one that is present.
     """
 
     def __init__(self, history: History, lineage: Lineage) -> None:
         super().__init__(history, lineage)
-        #: Pnn and life of the daemons that have served.
+        #: Pnn and incarnation of the daemons that have served.
         self._served: set[tuple[int, int]] = set()
-        #: Commits that the cluster was allowed to go on without.
+        #: Commits that the cluster was allowed to continue without.
         self._left: set[int] = set()
         self._members: frozenset[int] = frozenset()
         #: A cut-off node has taken over from nodes that served without it. Both sides seem to be the last.
@@ -105,7 +105,7 @@ class MembersKeepTheirCopy(Checker):
 
 
 class NoNeedlessCopies(Checker):
-    """Nodes that only leave and return in an orderly way keep no copy."""
+    """Nodes that only leave and return gracefully keep no copy."""
 
     def at_rest(self) -> None:
         for node in self.history.nodes if self.history.keeps_all else ():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The rules for fencing: no lost node is forgotten, and none is switched off without need."""
+"""The rules for fencing: no lost node is forgotten, and none is powered off without need."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ ALL_KNOW_S: Final = 4.0
 
 
 class FencedFirst(Checker):
-    """With a fence command, the others do not go on without a node that served until it can do no harm.
+    """With a fence command, the others do not continue without a node that served until it can do no harm.
 
-    A program on a paused host may be about to write to a file. When the host goes on, it would overwrite what
-    others have written since. A node does no harm if it has no power, if its daemon has ended, or if its
-    databases are frozen and its public addresses are silent or gone.
+    A client on a paused host may be about to write to a file. When the host continues, it would overwrite
+    what others have written since. A node does no harm if it has no power, if its daemon has exited, or if
+    its databases are frozen and its public addresses are silent or gone.
     """
 
     def __init__(self, history: History) -> None:
         super().__init__(history)
-        #: By pnn, for the nodes that served in the newest generation: their lives.
+        #: By pnn, for the nodes that served in the newest generation: their incarnations.
         self._served: dict[int, int] = {}
 
     def joined(self, node: SimNode) -> None:
@@ -58,7 +58,7 @@ class FencedFirst(Checker):
 
 
 class FewFenceNobody(Checker):
-    """A node may fence another only if it has just heard a majority, or if it holds the cluster lock."""
+    """A node may fence another only if it has recent heartbeats of a majority, or holds the cluster lock."""
 
     def __init__(self, history: History, lock: ClusterLock) -> None:
         super().__init__(history)
@@ -84,17 +84,17 @@ class FewFenceNobody(Checker):
 
 
 class NoLateFence(Checker):
-    """A leader does not switch off a node that it has taken back.
+    """A leader does not power off a node that it has readmitted.
 
-    A request that has reached the switch before is carried out all the same.
+    A request that has reached the switch before is executed anyway.
     """
 
     def __init__(self, history: History) -> None:
         super().__init__(history)
         #: By (pnn of the node that fences, pnn of its target): `ran_s` of the former when its command began.
         self._began: dict[tuple[int, int], float] = {}
-        #: By pnn of a leader, for its last recovery: its life, its `ran_s` then, and the lives of all
-        #: members.
+        #: By pnn of a leader, for its last recovery: its incarnation, its `ran_s` then, and the incarnations
+        #: of all members.
         self._done: dict[int, tuple[int, float, dict[int, int]]] = {}
 
     def recovered(self, generation: Generation) -> None:

@@ -72,7 +72,7 @@ class History:
     copies: dict[tuple[int, int], list[Copies]] = field(default_factory=dict)
     #: The counters on nodes that have left since then.
     departed: list[Mapping[bytes, int]] = field(default_factory=list)
-    #: Remote nodes that their generation went on without, until their copies are replaced.
+    #: Remote nodes that their generation continued without, until their copies are replaced.
     shut_out: set[int] = field(default_factory=set)
     #: An administrator or a disk has claimed to have the last commits, perhaps wrongly.
     may_be_stale: bool = False
@@ -102,7 +102,7 @@ class History:
         return known.order if known else -1
 
     def is_excluded(self, node: SimNode) -> bool:
-        """True if the others have gone on to a new generation without this node."""
+        """True if the others have moved to a new generation without this node."""
         newest = self.newest
         if node.pnn in self.shut_out:
             return True

@@ -5,7 +5,8 @@ The cluster calls the checkers when something happens. A checker that finds a br
 with its name.
 
 The promise for records: a change is safe while a member of the newest generation has a copy of it. If the
-others go on without a node, its later changes are lost, as if it had died. What it has sent may still arrive.
+others continue without a node, its later changes are lost, as if it had died. What it has sent may still
+arrive.
 """
 
 from __future__ import annotations
@@ -24,19 +25,19 @@ from ctdbpy.sim.workloads.transactions import TXN_KEY
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState, flag_names
 from ctdbpy.wire.records import RecordHeader
 
-#: When a paused host goes on, its programs may change records for this long until its databases are frozen.
+#: When a paused host continues, its clients may change records for this long until its databases are frozen.
 #: Only time in which the host runs counts.
 LATE_S: Final = 0.05
 #: Two machines may answer for the same address for this long. Clients' ARP entries last longer.
 TWICE_S: Final = 0.2
 #: One bad node may keep the others from serving for this share of the time: a few recoveries of some 50 ms.
 STOPPED_SHARE: Final = 0.02
-#: Larger shares for kinds of badness that only show after a recovery has taken seconds.
+#: Larger shares for faults that only show after a recovery has taken seconds.
 STOPPED_SHARES: Final = {"hung_disk": 0.15, "loses_packets": 0.6}
-#: A leader may count on nodes that it has heard within this time: a node that has died since may have
+#: A leader may count on nodes that sent a heartbeat within this time: a node that has died since may have
 #: confirmed the lease before.
 WITNESS_S: Final = 0.6
-#: A host that was paused may process another node's goodbye this much later.
+#: A host that was paused may process another node's exit report this much later.
 GOODBYE_S: Final = 10.0
 
 
@@ -78,7 +79,7 @@ class Checker:
         """A remote node has begun to serve in the newest generation."""
 
     def shut_out(self, node: SimNode) -> None:
-        """The main site begins to take back the records of a remote node, without a new generation."""
+        """The main site begins to reclaim the records of a remote node, without a new generation."""
 
     def began(self, node: SimNode, value: int) -> None:
         """A client has the lock for a transaction, and has read that this one was the last."""
@@ -105,17 +106,17 @@ class Checker:
         """A node starts the fence command for another one."""
 
     def disk_judged(self, node: SimNode) -> None:
-        """A node has looked how long the shared disk takes."""
+        """A node has checked the latency of the shared disk."""
 
     def switched_off(self, node: SimNode, target: SimNode) -> None:
         """The power switch turns the machine `target` off, because `node` asked for it."""
 
     def at_rest(self) -> None:
-        """Called at the end of a run, when everything is repaired and the cluster is at rest."""
+        """Called at the end of a run, when everything is repaired and the cluster has converged."""
 
 
 class TrueGoodbyes(Checker):
-    """If a guard takes another node's daemon for ended, that daemon has ended."""
+    """A guard reports another node's daemon as exited only if it has exited."""
 
     def __init__(self, history: History) -> None:
         super().__init__(history)
@@ -320,9 +321,9 @@ class LeaderHoldsLock(Checker):
 
 
 class MajorityOnly(Checker):
-    """If a majority is the quorum, a leader completes a recovery only if it has just heard a majority.
+    """If a majority is the quorum, a leader completes a recovery only while it reaches a majority.
 
-    Stopped nodes count although they are no members. So do nodes that died within the last WITNESS_S.
+    Stopped nodes count although they are no members. So do nodes that died within the last LIVENESS_WINDOW_S.
     """
 
     def __init__(self, history: History, network: Network) -> None:
@@ -343,7 +344,7 @@ class MajorityOnly(Checker):
 
 
 class MinorityStands(Checker):
-    """If the others go on without a node, that node does not change records any more.
+    """If the others continue without a node, that node does not change records any more.
 
     It must have stopped when their map was made. If the map still names the node, because it left later, it
     must have stopped when the recovery was done.
@@ -351,9 +352,10 @@ class MinorityStands(Checker):
 
     def __init__(self, history: History) -> None:
         super().__init__(history)
-        #: By pnn, for nodes that were left behind: the node's life, and by which `ran_s` it had to stop.
+        #: By pnn, for nodes that were left behind: the node's incarnation, and by which `ran_s` it had to
+        #: stop.
         self._left: dict[int, tuple[int, float]] = {}
-        #: By pnn: the node's life and its `ran_s` at its last change.
+        #: By pnn: the node's incarnation and its `ran_s` at its last change.
         self._changed: dict[int, tuple[int, float]] = {}
         self._number: int | None = None
 
@@ -364,7 +366,7 @@ class MinorityStands(Checker):
                 self._left.pop(node.pnn, None)
                 continue
             known = self._left.get(node.pnn)
-            # A remote node may have been taken in again without having changed a record since.
+            # A remote node may have been readmitted without having changed a record since.
             state = node.node.state
             was_in = node.is_remote and state.generation == before and not state.is_recovering
             if known is None or known[0] != node.life or (was_in and node.pnn not in self.history.shut_out):
@@ -409,8 +411,8 @@ class TransactionsLast(Checker):
             return
         members = self.history.newest.members if self.history.newest else frozenset()
         if node.quorum is Quorum.MAJORITY and len(members) * 2 <= len(self.history.main):
-            # Stopped nodes made up the majority, or a node has just died. The others may then go on without
-            # the nodes that have this transaction.
+            # Stopped nodes made up the majority, or a node has just died. The others may then continue
+            # without the nodes that have this transaction.
             return
         self.acknowledged = max(self.acknowledged, value)
 
@@ -429,7 +431,8 @@ class TransactionsLast(Checker):
         leader = self.history.nodes[generation.leader]
         is_by_lock = generation.began_by_lock or leader.quorum is Quorum.LOCK
         if is_by_lock or self.history.may_be_stale or len(generation.members) * 2 <= len(self.history.main):
-            # With a cluster lock, or if stopped nodes are witnesses, members may have missed transactions.
+            # With a cluster lock, or if stopped nodes make up the majority, members may have missed
+            # transactions.
             self.acknowledged = min(self.acknowledged, max(values, default=0))
         if values and min(values) < self.acknowledged:
             raise self.fail(
@@ -457,7 +460,7 @@ class ComesToRest(Checker):
         self.odd: int | None = None
 
     def unrest(self) -> list[str]:
-        """What keeps the cluster from being at rest, as texts."""
+        """What keeps the cluster from converging, as texts."""
         found = []
         generations, leaders = set(), set()
         for node in self.history.present:
@@ -499,8 +502,8 @@ class ComesToRest(Checker):
         return found
 
     def give_up(self) -> None:
-        """Raise a `Violation`: the cluster has had enough time to come to rest."""
-        raise self.fail("the cluster does not come to rest: " + "; ".join(self.unrest()))
+        """Raise a `Violation`: the cluster has had enough time to converge."""
+        raise self.fail("the cluster does not converge: " + "; ".join(self.unrest()))
 
 
 class ClientsAnswered(Checker):
@@ -521,7 +524,7 @@ class ClientsAnswered(Checker):
 
 
 class OthersGoOn(Checker):
-    """One bad node, which comes and goes or cannot take part, does not keep the others from serving."""
+    """One bad node, which flaps or cannot take part, does not keep the others from serving."""
 
     def __init__(self, history: History) -> None:
         super().__init__(history)
@@ -579,11 +582,11 @@ class OneHost(Checker):
 
 
 class NoStaleSessions(Checker):
-    """If the others go on without a node, its addresses and sessions are gone before it serves again."""
+    """If the others continue without a node, its addresses and sessions are gone before it serves again."""
 
     def __init__(self, history: History) -> None:
         super().__init__(history)
-        #: By pnn: addresses that its host has had since the others went on without it.
+        #: By pnn: addresses that its host has had since the others continued without it.
         self._stale: dict[int, set[str]] = {}
 
     def went_on(self, generation: Generation) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The rules for remote nodes, which get commits late. All rules of `checkers` hold for these nodes, too."""
+"""The rules for remote nodes, which get commits late. All rules of `invariants` hold for these nodes, too."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class NeverOlder(Checker):
     def __init__(self, history: History, lasting: TransactionsLast) -> None:
         super().__init__(history)
         self._lasting = lasting
-        #: By pnn: the newest transaction that the node has shown, of those that have to last.
+        #: By pnn: the newest transaction that the node has shown, of those that must be durable.
         self._shown: dict[int, int] = {}
 
     def committed(self, node: SimNode, value: int) -> None:
@@ -59,7 +59,7 @@ class ShutOutForGood(Checker):
         self._db_id = 0
 
     def shut_out(self, node: SimNode) -> None:
-        # Only this node changes its own record, so no newer copy of that is under way.
+        # Only this node changes its own record, so no newer copy of that is in flight.
         key = own_key(node)
         mains = [
             each for each in self.history.main if each.is_up and self._db_id in each.node.state.databases

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Everyday troubles that last while other faults happen: changed settings, bad cables, broken new starts."""
+"""Background faults that overlap with others: changed settings, bad cables, restarts with a bad disk."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ THERE_S: Final = (0.05, 1.0)
 
 
 class Everyday:
-    """The everyday troubles of one cluster. `Faults` calls the methods by their names."""
+    """The background faults of one cluster. `Faults` calls the methods by their names."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster

@@ -58,7 +58,7 @@ FAULTS: Final = (
     ("crash_leader_in_recovery", 4),
     ("revive", 22),
 )
-#: Only in runs with fencing: machines pause at moments in which the others must not go on without them.
+#: Only in runs with fencing: machines pause at moments in which the others must not continue without them.
 FENCING_FAULTS: Final = (
     ("pause_in_recovery", 5),
     ("stop_and_pause", 3),
@@ -83,7 +83,7 @@ ODD_LOCK_FAULTS: Final = (
 SERVICE_FAULTS: Final = (("shared_fault", 6), ("service_fails", 4))
 #: Only in runs with two sites.
 SITE_FAULTS: Final = (("cut_line", 6), ("reject_line", 4), ("return_to_election", 2), ("promote", 4))
-#: Only in runs with everyday troubles. Those without a method here have one in `Everyday`.
+#: Only in runs with background faults. Those without a method here have one in `Everyday`.
 EVERYDAY_FAULTS: Final = (
     ("retune", 6),
     ("readdress", 4),
@@ -98,7 +98,7 @@ RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump
 WITHIN_RECOVERY_S: Final = 0.05
 #: Longer than two runs of vacuuming, and than the return of a remote node.
 LONG_CUT_S: Final = 5.0
-#: `lost_twice` looks this often whether the node has given up.
+#: `lost_twice` checks this often whether the node has self-fenced.
 LOOK_S: Final = 0.02
 #: `stop_and_pause` pauses a stopped node within this time, in which it freezes its databases.
 STOPS_WITHIN_S: Final = 0.005
@@ -136,7 +136,7 @@ class Faults:
         self._network = cluster.network
 
     def one(self) -> None:
-        """Let one fault happen, or repair everything (`revive`)."""
+        """Inject one fault, or repair everything (`revive`)."""
         (name,) = self._world.random.choices(self._names, self._weights)
         self.lost_disks.take_snapshots()
         if name == "revive":
@@ -197,7 +197,7 @@ class Faults:
         return sum(each.is_up for each in self._cluster.history.present) > 1
 
     def kill(self, node: SimNode, *, silently: bool = False) -> None:
-        """End a node's daemon, or `silently` its power.
+        """Kill a node's daemon, or with `silently` cut its power.
 
         The last running node is spared: it has the only copies.
         """
@@ -229,7 +229,7 @@ class Faults:
             self._world.later(delay_s, lambda: node.boot() if node.life == life and not node.is_up else None)
 
     def _upgrade(self, node: SimNode) -> None:
-        """Restart one node with another version. The others have to go on without it."""
+        """Restart one node with another version. The others have to continue without it."""
         if all(each.version == VERSION for each in self._cluster.nodes):
             self.kill(node)
             if not node.is_up:
@@ -241,7 +241,7 @@ class Faults:
             self._cluster.shut_down(node)
 
     def _leave(self, node: SimNode) -> None:
-        """Shut a node down in an orderly way while the others are well, after its clients have ended."""
+        """Shut a node down gracefully while the others are healthy, after its clients have ended."""
         # Remote nodes cannot take over the records of the main site's only node.
         is_needed = self._network.remote and self._cluster.history.main == [node]
         if not is_needed and not self._cluster.unrest():
@@ -309,14 +309,14 @@ class Faults:
         self._cluster.disk.slow_down()
 
     def _isolate_and_stall(self, node: SimNode) -> None:
-        """Its daemon hangs, so a node that is cut off does not give up."""
+        """Its daemon hangs, so a node that is cut off does not self-fence."""
         self._isolate(node)
         node.stall(self._world.random.uniform(1.0, 8.0))
 
     def _lost_twice(self, node: SimNode) -> None:
-        """A node is cut off, and gives up. It loses the disk and takes part again. Then its machine pauses.
+        """A node is cut off, and self-fences. It loses the disk and rejoins. Then its machine pauses.
 
-        So the disk still says that it has given up.
+        So the disk still says that it has self-fenced.
         """
         random, life, disk = self._world.random, node.life, self._cluster.disk
         assert disk is not None
@@ -362,7 +362,7 @@ class Faults:
         self._network.reject_line(node.pnn)
 
     def _return_to_election(self, _node: SimNode) -> None:
-        """The line is cut until vacuuming has deleted records. When it is back, the nodes elect a leader."""
+        """Cut the WAN link until vacuuming has deleted records, then restore it and force an election."""
         self._network.cut_line()
         self._world.run(LONG_CUT_S)
         self._network.mend()
@@ -410,7 +410,7 @@ class Faults:
             mtus.limit(permutations(self._network.nodes, 2), size)
 
     def _forge(self, node: SimNode) -> None:
-        """For a while a stranger sends heartbeats from the address of another node.
+        """For a while an intruder sends heartbeats from the address of another node.
 
         It reads all datagrams, so its own ones name the right boot id, and it sends recorded ones again. But
         it does not have the cluster key.
@@ -441,7 +441,7 @@ class Faults:
     def _intrude(self, node: SimNode) -> None:
         """Hosts without the cluster key connect to a node with the address of another one.
 
-        If the node believes one of them, that one gives it the records of the other node.
+        If the node accepts one of them, that one gives it the records of the other node.
         """
         source, state = self._other(node), node.node.state
         self._world.say(f"strangers connect to n{node.pnn} as n{source}")

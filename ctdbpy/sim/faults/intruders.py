@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Hosts without the cluster key that connect with the address of a node, and speak as that node.
+"""Hosts without the cluster key that connect with the address of a node, and impersonate that node.
 
 Simulated links carry no TLS, so the real handshake is made here, between an intruder and a node that requires
-secure links. Only if the node believes the intruder do the intruder's packets reach its record engine.
+secure links. Only if the node authenticates the intruder do the intruder's packets reach its record engine.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ Client = Callable[[bytes], bytes]
 
 
 def with_key(key: tuple[str, bytes], own: int, other: int) -> Client:
-    """A client that has this key, and speaks as node `own` with node `other`."""
+    """A client that has this key, and claims to be node `own` towards node `other`."""
     tls = TlsConnection([key], own, other, is_client=True)
 
     def speak(answer: bytes) -> bytes:
@@ -50,7 +50,7 @@ def repeating(own: int, other: int) -> Client:
 
 
 def strangers(source: int, target: int) -> Iterator[Client]:
-    """One of each kind, which speaks as node `source` with node `target`."""
+    """One of each kind, which claims to be node `source` towards node `target`."""
     yield lambda _answer: packets.ReqKeepalive(0, target, source, 0, 0x40011, 1).encode()
     yield with_key(("00000002", KEY[1]), source, target)
     yield with_key((KEY[0], bytes(32)), source, target)
@@ -60,7 +60,7 @@ def strangers(source: int, target: int) -> Iterator[Client]:
 
 
 def is_believed(own: int, other: int, client: Client) -> bool:
-    """Whether node `own` takes a client for node `other`, as `net.links.node_links` does if links must be secure."""
+    """Whether node `own` authenticates a client as node `other`, as `net.links.node_links` does."""
     tls = TlsConnection([KEY], own, other, is_client=False)
     answer = b""
     for _ in range(_FLIGHTS_MAX):
@@ -78,5 +78,5 @@ def is_believed(own: int, other: int, client: Client) -> bool:
 
 
 def gift(generation: int, source: int, target: int, db_id: int, key: bytes) -> bytes:
-    """What a believed intruder says: node `source` gives `target` a record, newer than all others."""
+    """An intruder's packet: node `source` gives `target` a record, newer than all others."""
     return packets.ReqDmaster(generation, target, source, 1, db_id, 1 << 40, target, key, bytes(8)).encode()

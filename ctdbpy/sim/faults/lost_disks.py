@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Faults that give copies of the persistent database different pasts: other disks, blackouts, restores."""
+"""Faults that make copies of the persistent database diverge: replaced disks, blackouts, restores."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ HISTORY_FAULTS: Final = (
 #: In a blackout: the time between two nodes that lose power, and until a node boots again.
 NEXT_OFF_S: Final = (0.0, 2.0)
 BOOT_S: Final = (0.0, 4.0)
-#: A machine that was tried alone has made more commits than any simulated cluster.
+#: A machine that ran as a single-node cluster has made more commits than any simulated cluster.
 FOREIGN_COMMITS: Final = 100_000
 
 
@@ -71,7 +71,7 @@ class LostDisks:
         self._restart(node, "an old disk", snapshot.snapshot, misleads=True)
 
     def foreign_disk(self, node: SimNode) -> None:
-        """A machine that was tried alone takes the place of a node."""
+        """A machine that ran as a single-node cluster takes the place of a node."""
         self._restart(node, "a foreign disk", partial(self.foreign, node), misleads=True)
 
     def lost_file(self, node: SimNode) -> None:

@@ -22,8 +22,9 @@ NODES_MIN: Final = 2
 RELOAD_S: Final = (0.0, 0.2)
 RESTART_S: Final = (0.1, 1.5)
 DOWN_S: Final = (0.01, 0.3)
-#: `resize_in_trouble` interrupts a change of the agreement: how soon, how likely by a cut network (otherwise
-#: a node dies), and how likely at once by a cut, before any other node knows the new agreement.
+#: `resize_in_trouble` interrupts a change of the quorum config: how soon, how likely by a cut network
+#: (otherwise a node dies), and how likely at once by a cut, before any other node knows the new quorum
+#: config.
 WITHIN_CHANGE_S: Final = (0.0, 0.02)
 CUTS: Final = 0.7
 AT_ONCE: Final = 0.5
@@ -39,7 +40,7 @@ class Administrator:
         self._cluster = cluster
         self._world = cluster.world
         self._file = list(cluster.nodes[0].addresses)
-        #: True if the next change of the agreement is to be interrupted.
+        #: True if the next change of the quorum config is to be interrupted.
         self._is_trap = False
         self._is_over = False
         #: Until then a node that is being removed may still run, so no file without it is spread.
@@ -67,7 +68,7 @@ class Administrator:
         self._is_trap = True
 
     def agreeing(self, node: SimNode) -> None:
-        """A node has been told a new agreement. The others may not know it yet."""
+        """A node has been told a new quorum config. The others may not know it yet."""
         if not self._is_trap:
             return
         self._is_trap = False
@@ -124,7 +125,7 @@ class Administrator:
         self._file[node.pnn] = ""
         delay_s, life = self._world.random.uniform(0.3, 1.0), node.life
         if node.is_fenced:
-            # A deleted node is not fenced any more. If it hangs, the administrator switches it off first.
+            # A deleted node is not fenced any more. If it hangs, the administrator powers it off first.
             self._removal_ends_s = self._world.now_s + delay_s
             self._world.later(delay_s, lambda: node.power_off() if node.is_up and node.life == life else None)
         self._spread(delay_s)
@@ -132,7 +133,7 @@ class Administrator:
             self._world.later(self._world.random.uniform(0.5, 3.0), lambda: self._haunt(node))
 
     def _haunt(self, node: SimNode) -> None:
-        """A removed machine is switched on again, with its old files."""
+        """A removed machine is powered on again, with its old files."""
         if not node.is_up:
             self._world.say(f"n{node.pnn} starts although it was removed")
             node.boot()

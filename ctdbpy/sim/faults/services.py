@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 SHARED_S: Final = (0.5, 8.0)
 #: When nodes notice a repair. Their usual intervals would make runs long.
 NOTICE_S: Final = (0.0, 0.5)
-#: A check that waits for a shared fault to end looks at this interval.
+#: A check that waits for a shared fault to end polls at this interval.
 LOOK_S: Final = 0.1
 
 

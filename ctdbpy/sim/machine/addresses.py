@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The public addresses of a simulated machine, and its address helper, as in `daemon.helpers.address_helper`.
 
-The kernel keeps addresses while the power is on. The helper removes the addresses that it has put when its
-daemon ends, and silences them when the lease on addresses ends. It pauses with its machine, but goes on
-while the daemon stalls. It never hears that another host has taken an address over, which is the worst case.
+The kernel keeps addresses while the power is on. The helper removes the addresses that it has added when its
+daemon exits, and silences them when the lease on addresses ends. It pauses with its machine, but continues
+while the daemon stalls. It never learns that another host has taken an address over, which is the worst case.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class SimHost:
         self._random = Random(f"host {node.pnn} of {world.seed}")
         #: The addresses on the interface, with their prefix lengths.
         self.carried: dict[str, int] = {}
-        #: Those of them that the current helper has put.
+        #: Those of them that the current helper has added.
         self._held: set[str] = set()
         #: The addresses that the helper has silenced; None if it is not silent.
         self._silent: set[str] | None = None
@@ -76,7 +76,7 @@ class SimHost:
         self._changed()
 
     def daemon_gone(self) -> None:
-        """The daemon has ended, so its helper removes the addresses that it has put."""
+        """The daemon has exited, so its helper removes the addresses that it has added."""
         held, self._held = self._held, set()
         if not held:
             return
@@ -95,7 +95,7 @@ class SimHost:
         self.carried.clear()
 
     def carry_out(self, deed: _Deed) -> None:
-        """Do a deed a moment later, after those that were asked for before."""
+        """Execute an operation a moment later, after those that were asked for before."""
         now_s = self._world.now_s
         self._free_s = max(self._free_s, now_s) + self._random.uniform(*DEED_S)
         self._node.host_later(self._free_s - now_s, partial(self._do, deed))
@@ -130,7 +130,7 @@ class SimHost:
         self._changed()
 
     def refuses(self, address: str) -> bool:
-        """True if the kernel fails to put this address: node 1 can never have the first one."""
+        """True if the kernel fails to add this address: node 1 can never have the first one."""
         first = next((each.address for each in self._node.public_addresses), "")
         return self._node.pnn == 1 and address == first
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A simulated shared disk, and the disk heartbeat's process on each machine, as `ctdbpy.daemon.helpers.fencer.disk`.
+"""A simulated shared disk, and the disk heartbeat's process on each machine (`daemon.helpers.fencer`).
 
-What is written and learned is decided by the real code. A machine can lose its way to the disk, or all can at
-once, or the disk is slow. Then reads and writes wait, and a write that waits lands afterwards, even if its
+What is written and learned is decided by the real code. A machine can lose its path to the disk, or all can
+at once, or the disk is slow. Then reads and writes wait, and a write that waits lands afterwards, even if its
 machine has lost power since.
 """
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 #: How long a read or write takes, normally and with a slow disk.
 WORK_S: Final = (0.0005, 0.02)
 SLOW_WORK_S: Final = (0.2, 3.0)
-#: A machine that waits for the disk looks this often whether it is back.
+#: A machine that waits for the disk checks this often whether it is back.
 LOOK_S: Final = 0.1
 #: Runs are short, so a disk counts as slow or lost earlier than in production by this factor.
 FASTER: Final = 6
 THRESHOLD: Final = 7
-#: After the daemon has ended, other nodes get answers for this long.
+#: After the daemon has exited, other nodes get answers for this long.
 LINGER_S: Final = 30.0
 
 
@@ -67,7 +67,7 @@ class SharedDisk:
         self.is_gone = self._is_slow = False
 
     def serves(self, pnn: int) -> bool:
-        """True if this machine's reads and writes are carried out."""
+        """True if this machine's reads and writes are executed."""
         return not self.is_gone and pnn not in self._cut
 
     @property
@@ -87,7 +87,7 @@ class SimDiskHeartbeat:
         self._beats = DiskBeats(node.pnn, disk.random.randrange(1 << 64))
         self._on_confirmed: dict[int, Callable[[], None]] = {}
         self._number = 0
-        #: When the present read or write began; None if there is none.
+        #: When the current read or write began; None if there is none.
         self._waits_s: float | None = None
         self._state: inputs.DiskState | None = None
         self._has_worked = False
@@ -103,7 +103,7 @@ class SimDiskHeartbeat:
         self._beats.tell(still=still)
 
     def ask(self, pnn: int, on_confirmed: Callable[[], None]) -> int:
-        """Ask a node to give up. Returns the number of the request."""
+        """Ask a node to self-fence. Returns the number of the request."""
         self._number += 1
         self._on_confirmed[self._number] = on_confirmed
         self._beats.ask(self._number, pnn)
@@ -115,7 +115,7 @@ class SimDiskHeartbeat:
         self._beats.drop(number)
 
     def daemon_gone(self) -> None:
-        """The daemon has ended, but its machine runs."""
+        """The daemon has exited, but its machine runs."""
         self._ended_s = self._world.now_s
         self._beats.end()
 
@@ -191,7 +191,7 @@ class SimDiskHeartbeat:
                 pass
 
     def _judge(self) -> None:
-        """The daemon looks at the time, even if the disk hangs."""
+        """The daemon checks for a timeout, even if the disk hangs."""
         node = self._node
         silent_s = 0.0 if self._waits_s is None else self._world.now_s - self._waits_s
         state = judge(silent_s * FASTER, THRESHOLD)

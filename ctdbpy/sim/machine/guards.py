@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The guard process of a simulated node, and the daemon's side of it, as in `daemon.guard`.
 
-The heartbeat code is the real one, on virtual time. The process pauses with its machine, but goes on while
+The heartbeat code is the real one, on virtual time. The process pauses with its machine, but continues while
 the daemon stalls. It can die, and is started again. The daemon reads the end of its lease at once, as from
 shared memory. The guard's notices take a moment and arrive in order.
 """
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 EVENT_DELAY_S: Final = (0.00002, 0.0003)
 #: How long a new guard process takes to start.
 START_S: Final = (0.03, 0.3)
-#: After the daemon has ended, the guard repeats its goodbye after this time.
+#: After the daemon has exited, the guard repeats its exit report after this time.
 GONE_AGAIN_S: Final = 0.02
 PORT: Final = 4379
 #: The cluster key of all simulated nodes, as `Heartbeats.set_keys` takes it.
@@ -42,7 +42,7 @@ class SimGuard:
         self._tick_s = 0.0
         self._event_s = 0.0
         self._told: effects.UpdateGuard | None = None
-        #: Nodes whose guard was heard.
+        #: Nodes whose guard has sent heartbeats.
         self._heard: set[int] = set()
         #: By pnn: when this guard last received a heartbeat from that node.
         self.heard_s: dict[int, float] = {}
@@ -63,13 +63,13 @@ class SimGuard:
         return beats
 
     def _sign(self, beats: Heartbeats) -> None:
-        """Sign heartbeats, and believe no others."""
+        """Sign heartbeats, and accept only signed ones."""
         beats.set_keys((KEY,), only_signed=True)
 
     # -- the daemon's side ----------------------------------------------------------------------
 
     def lease_is_over(self) -> bool:
-        """True if the lease has ended. The daemon's poller checks this in each turn."""
+        """True if the lease has expired. The daemon's poller checks this in each turn."""
         until_us = self._beats.serve_until_us
         return until_us != 0 and self._now_us >= until_us
 
@@ -104,7 +104,7 @@ class SimGuard:
             self._arm()
 
     def expired(self) -> None:
-        """The engine has noticed that the lease has ended."""
+        """The engine has noticed that the lease has expired."""
         self._lease.expired()
 
     def _take(self, event: Event) -> None:
@@ -169,7 +169,7 @@ class SimGuard:
             self._arm()
 
     def resume(self) -> None:
-        """The machine goes on after a pause, so the guard sees a jump of its clock."""
+        """The machine continues after a pause, so the guard sees a jump of its clock."""
         if not self._is_dead:
             self._tick()
 

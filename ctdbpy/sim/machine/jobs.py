@@ -55,7 +55,7 @@ _U32: Final = struct.Struct("=I")
 
 
 class MemoryWorkers:
-    """Runs jobs on one node. They go on while the daemon stalls, and it gets their answers afterwards."""
+    """Runs jobs on one node. They continue while the daemon stalls, and it gets their answers afterwards."""
 
     def __init__(self, node: SimNode) -> None:
         self._node = node
@@ -69,9 +69,9 @@ class MemoryWorkers:
         self._hung: list[StartJob] = []
         #: By job: the answers that are kept back.
         self._held: dict[int, list[Callable[[], None]]] = {}
-        #: By pid: the database in which that program holds a chain lock, and what kills the program.
+        #: By pid: the database in which that client holds a chain lock, and what kills the client.
         self._chain_locks: dict[int, tuple[int, Callable[[], None]]] = {}
-        #: By database: the freeze that waits for such programs.
+        #: By database: the freeze that waits for such clients.
         self._freezing: dict[int, StartJob] = {}
         #: Called with a database and its content, just before a recovery replaces that content.
         self.on_commit: Callable[[int, Mapping[bytes, bytes]], None] = lambda _db_id, _before: None
@@ -95,28 +95,28 @@ class MemoryWorkers:
         return not self._is_disk_full and not self._hangs
 
     def mend(self) -> None:
-        """The disk works again, and jobs that hung go on."""
+        """The disk works again, and jobs that hung continue."""
         self._is_disk_full = self._hangs = False
         hung, self._hung = self._hung, []
         for job in hung:
             self._run(job)
 
-    # -- chain locks of programs ----------------------------------------------------------------
+    # -- chain locks of clients ----------------------------------------------------------------
 
     def lock_chain(self, db_id: int, pid: int, kill: Callable[[], None]) -> None:
-        """A program locks a record, so that the database cannot be frozen."""
+        """A client locks a record, so that the database cannot be frozen."""
         assert not self.is_locked(db_id)
         self._chain_locks[pid] = (db_id, kill)
 
     def unlock_chain(self, pid: int) -> None:
-        """A program releases its lock, if it has one. A freeze that waited for it goes on."""
+        """A client releases its lock, if it has one. A freeze that waited for it continues."""
         if (lock := self._chain_locks.pop(pid, None)) is None:
             return
         if (job := self._freezing.get(lock[0])) is not None and not self._holders(job.db_id):
             self.start(job, self._node.world.now_s)
 
     def kill(self, pid: int) -> None:
-        """Kill a program, unless it has released its lock."""
+        """Kill a client, unless it has released its lock."""
         if pid in self._chain_locks:
             self._chain_locks[pid][1]()
 
@@ -164,7 +164,7 @@ class MemoryWorkers:
         return dict(self._records.tdb(db_id).traverse()) if before is None else before
 
     def is_locked(self, db_id: int) -> bool:
-        """True if a worker locks the whole database, or waits to. Programs that want a record then hang."""
+        """True if a worker locks the whole database, or waits to. Clients that want a record then hang."""
         session = self._sessions.get(db_id)
         return db_id in self._freezing or (session is not None and session.is_frozen)
 

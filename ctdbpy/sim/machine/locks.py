@@ -28,7 +28,7 @@ OTHER_NAME: Final = "another name"
 DEAD_HOLDER_S: Final = (0.1, 1.0)
 #: How long a slow storage takes for each answer.
 SLOW_S: Final = (0.2, 14.0)
-#: A holder that gets no answers is told so after the first time, and the storage evicts it after the second.
+#: A holder that gets no answers is notified after STALLED_S, and evicted after EVICTED_S.
 #: Both are shorter than in production, as runs are, and keep their order.
 STALLED_S: Final = 0.5
 EVICTED_S: Final = 1.0
@@ -109,7 +109,7 @@ class ClusterLock:
             self._holder = None
 
     def node_gone(self, node: SimNode, *, silently: bool) -> None:
-        """A node's daemon has ended, and its helper with it.
+        """A node's daemon has exited, and its helper with it.
 
         This frees the lock, after a while if `silently`.
         """
@@ -207,14 +207,14 @@ class ClusterLock:
             self._world.later(REPLACED_S, notice)
 
     def mend(self) -> None:
-        """The storage works again, and helpers that hung go on."""
+        """The storage works again, and helpers that hung continue."""
         self._hangs = self._refuses = self._is_slow = False
         self._cut_off.clear()
         hung, self._hung = self._hung, []
         for act in hung:
             act()
 
-    # -- in detail ------------------------------------------------------------------------------
+    # -- internals ------------------------------------------------------------------------------
 
     def _stall(self) -> None:
         """Tell the holder if it still gets no answers after STALLED_S, and when it gets them again."""

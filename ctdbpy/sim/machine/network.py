@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The private network of a simulated cluster: TCP links between nodes, datagrams, and network faults.
 
-A link consists of two one-way connections, as in `net.links.node_links`. It is up while both stand, and a node that
-loses one closes both. The bytes of a connection arrive in order. If the network is cut, they are held back,
-as TCP does while it retransmits, and after a while the connection breaks. Datagrams are lost. If a daemon is
-killed, its kernel resets its connections. A machine without power sends nothing.
+A link consists of two one-way connections, as in `net.links.node_links`. It is up while both are open, and a
+node that loses one closes both. The bytes of a connection arrive in order. If the network is cut, they are
+held back, as TCP does while it retransmits, and after a while the connection breaks. Datagrams are lost. If a
+daemon is killed, its kernel resets its connections. A machine without power sends nothing.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ SILENCE_S: Final = 10.0
 KEEPALIVE_S: Final = 3.0
 #: How many times a connection can send without an acknowledgement before TCP holds the bytes back.
 UNACKNOWLEDGED_MAX: Final = 10
-#: The likelihood of a loss on a flaky path. Lost datagrams never arrive, lost bytes RETRANSMISSION_S later.
+#: The probability of a loss on a flaky path. Lost datagrams never arrive, lost bytes RETRANSMISSION_S later.
 LOSS: Final = 0.3
 #: How long bytes and datagrams travel on a flaky path.
 FLAKY_DELAY_S: Final = (0.001, 0.06)
 RETRANSMISSION_S: Final = 0.2
-#: The line between two sites: how long each way takes, with how much more by chance, and how much it loses.
+#: The WAN link between two sites: the range of its one-way delay, and its loss rate.
 LINE_DELAY_S: Final = (0.1, 0.11)
 LINE_LOSS: Final = 0.01
-#: How many heartbeats from one node to another a stranger has recorded.
+#: How many heartbeats from one node to another an intruder has recorded.
 RECORDED: Final = 30
 
 
@@ -45,8 +45,8 @@ RECORDED: Final = 30
 class _Connection:
     """A one-way connection from node `source` to node `target`.
 
-    out_id, in_id: The ids of its ends in the record engines of the two nodes. from_life, to_life: The `life`
-    of each node when it was made. held: Bytes that cannot be sent now.
+    out_id, in_id: The ids of its ends in the record engines of the two nodes. The incarnations are those of
+    the two nodes when it was made. held: Bytes that cannot be sent now.
     """
 
     source: int
@@ -90,7 +90,7 @@ class Network:
         #: By (target, source): when a datagram or a packet of the source last arrived at the target.
         self._heard_s: dict[tuple[int, int], float] = {}
         self._next_id = 1
-        #: By source and target: the last datagrams that arrived. A stranger can read them, too.
+        #: By source and target: the last datagrams that arrived. An intruder can read them, too.
         self.recorded: defaultdict[tuple[int, int], deque[bytes]] = defaultdict(
             lambda: deque(maxlen=RECORDED)
         )
@@ -127,11 +127,11 @@ class Network:
         return "" if not self.remote else "branch" if pnn in self.remote else "home"
 
     def cut_line(self) -> None:
-        """Cut the line between the two sites."""
+        """Cut the WAN link between the two sites."""
         self.split(self.remote)
 
     def reject_line(self, pnn: int) -> None:
-        """A firewall cuts the line, and resets the connections of this node's site alone."""
+        """A firewall cuts the WAN link, and resets the connections of this node's site alone."""
         self.cut_line()
         for at in [each for each in self.nodes if not self._is_far(each, pnn)]:
             for peer in [each for each in self.nodes if self._is_far(each, pnn)]:
@@ -152,7 +152,7 @@ class Network:
         """Repair all paths. TCP sends the bytes that were held back after a while."""
         if not self._cut and not self._flaky and not self._blocked and not self.mtus.limits:
             return
-        self._world.say("the network is whole")
+        self._world.say("the network is healed")
         self._cut.clear()
         self._flaky.clear()
         self._blocked.clear()
@@ -181,7 +181,7 @@ class Network:
         return self._heard_s.get((target, source), 0.0)
 
     def node_crashed(self, pnn: int) -> None:
-        """A daemon has ended, and its kernel resets its connections.
+        """A daemon has exited, and its kernel resets its connections.
 
         Peers behind a cut path do not notice.
         """
@@ -268,7 +268,7 @@ class Network:
             if not is_answer:
                 self._try(peer.pnn, node.pnn, is_answer=True)
         elif (back.from_life, back.to_life) == (peer.life, node.life):
-            # Over a long line, a handshake takes a round trip.
+            # Over a WAN link, a handshake takes a round trip.
             wait_s = 2 * self._travel_s(node.pnn, peer.pnn)
             node.later(wait_s, lambda: self._come_up(node.pnn, peer.pnn))
             peer.later(wait_s, lambda: self._come_up(peer.pnn, node.pnn))
@@ -426,7 +426,7 @@ class Network:
         self._world.later(seconds, resend)
 
     def intrude(self, source: int, target: int, data: bytes) -> None:
-        """Somebody whom `target` takes for `source` sends it packets."""
+        """An intruder that `target` has accepted as `source` sends it packets."""
         connection, peer = self._of(source, target), self.nodes[target]
 
         def arrive() -> None:
@@ -458,7 +458,7 @@ class Network:
             self._arrive_later(source, arriving, DELAY_S)
 
     def forge(self, source: int, target: int, data: bytes) -> None:
-        """A stranger sends `target` a datagram with the address of `source`."""
+        """An intruder sends `target` a datagram with the address of `source`."""
         peer = self.nodes[target]
         if peer.is_up:
             peer.guard_hears(source, data)

@@ -78,7 +78,7 @@ class SimNode:
         self.is_up = False
         self.is_paused = False
         self.has_power = False
-        #: The daemon does nothing. Its machine, its child processes and its clients go on.
+        #: The daemon does nothing. Its machine, its child processes and its clients continue.
         self.is_stalled = False
         self.life = 0
         self.records: MemoryRecords
@@ -88,12 +88,12 @@ class SimNode:
         self._quorum = quorum
         #: The node was removed from the nodes file, so checkers do not expect it to run.
         self.is_removed = False
-        #: Called when this node has booted, when its daemon has ended, and when it has completed a recovery
+        #: Called when this node has booted, when its daemon has exited, and when it has completed a recovery
         #: as leader.
         self.on_boot: Callable[[SimNode], None] = lambda _node: None
         self.on_end: Callable[[SimNode], None] = lambda _node: None
         self.on_recovered: Callable[[SimNode], None] = lambda _node: None
-        #: Called when this node has been told a new agreement and is about to write it to its disk.
+        #: Called when this node has been told a new quorum config and is about to write it to its disk.
         self.on_agreement: Callable[[SimNode], None] = lambda _node: None
         #: Called when this node's guard reports that the daemon of another node has ended.
         self.on_goodbye: Callable[[SimNode, int], None] = lambda _node, _pnn: None
@@ -101,11 +101,11 @@ class SimNode:
         self.on_addresses: Callable[[SimNode], None] = lambda _node: None
         #: Called when the daemon has a public address removed.
         self.on_removal: Callable[[SimNode, str], None] = lambda _node, _address: None
-        #: Runs the event `monitor` with this id. None: it ends well at once.
+        #: Runs the event `monitor` with this id. None: it succeeds at once.
         self.check_service: Callable[[SimNode, int], None] | None = None
         #: When the daemon last took a step while it was suspended, banned or stopped.
         self.out_of_service_s = -inf
-        #: Called when this node has looked how long the shared disk takes.
+        #: Called when this node has checked the latency of the shared disk.
         self.on_disk: Callable[[SimNode], None] = lambda _node: None
         self.version = VERSION
         self.public_addresses = public_addresses
@@ -118,15 +118,15 @@ class SimNode:
         self.disk: SimDiskHeartbeat | None = None
         self._lock = lock
         self._node_host = SimNodeHost(self, lock)
-        # It has its own random numbers, so that runs without new agreements do not change.
+        # It has its own random numbers, so that runs without new quorum configs do not change.
         self.disk_random = Random(f"disk {pnn} of {world.seed}")
         self._tunables = tunables
         self.local_disk = LocalDisk()
-        #: The agreement on this node's disk: what nodes need in order to serve.
+        #: The quorum configuration on this node's disk.
         self.agreement = ""
         self._wake_s: float | None = None
         self._core_due_s: float | None = None
-        # Calls that wait until the machine, or its daemon, goes on.
+        # Calls that wait until the machine, or its daemon, continues.
         self._machine_held: list[Callable[[], None]] = []
         self._daemon_held: list[Callable[[], None]] = []
         self._slow_until_s = 0.0
@@ -135,10 +135,10 @@ class SimNode:
         self._held_since_s = 0.0
         self._pending: list[inputs.Input] = []
         self._is_busy = False
-        #: By client id: delivers bytes to the local program.
+        #: By client id: delivers bytes to the local client.
         self.on_client: dict[int, Callable[[bytes], None]] = {}
 
-    # -- life ---------------------------------------------------------------------------
+    # -- lifecycle ----------------------------------------------------------------------
 
     def boot(self) -> None:
         """Start the daemon and its guard."""
@@ -204,7 +204,7 @@ class SimNode:
 
     @property
     def is_fenced(self) -> bool:
-        """True if the others go on without this node only when it is off."""
+        """True if the others continue without this node only when it is off."""
         return self.switch is not None or self.watchdog is not None
 
     @property
@@ -301,7 +301,7 @@ class SimNode:
         self._after(seconds, self._go_on)
 
     def stall(self, seconds: float) -> None:
-        """Stall the daemon. Its guard, its child processes and its clients go on."""
+        """Stall the daemon. Its guard, its child processes and its clients continue."""
         if self.is_stalled:
             return
         self.world.say(f"n{self.pnn} stalls for {seconds:.3f} s")
@@ -353,7 +353,7 @@ class SimNode:
     # -- time -----------------------------------------------------------------------------
 
     def _after(self, seconds: float, act: Callable[[], None]) -> None:
-        """Call `act` after this virtual time, even if the machine is paused. Not if the daemon has ended."""
+        """Call `act` after this virtual time, even if the machine is paused. Not if the daemon has exited."""
         life = self.life
 
         def happen() -> None:
@@ -365,7 +365,7 @@ class SimNode:
     def host_later(self, seconds: float, act: Callable[[], None]) -> None:
         """Call `act` on this machine after this time. If it is paused then, call it when the pause is over.
 
-        If the daemon has ended since, the call is dropped.
+        If the daemon has exited since, the call is dropped.
         """
         life = self.life
 
@@ -438,7 +438,7 @@ class SimNode:
     # -- the pump --------------------------------------------------------------------------
 
     def step(self, happened: inputs.Input) -> None:
-        """Give the core an input, carry out its effects, and move bytes.
+        """Give the core an input, execute its effects, and move bytes.
 
         Does nothing if the node is not up.
         """

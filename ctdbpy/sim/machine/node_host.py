@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the core of a simulated node asks of its machine: `core.dispatch` calls one method for each effect."""
+"""Executes the effects of a simulated node: `core.dispatch` calls one method for each effect."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class SimNodeHost:
         """The trace has one level."""
 
     def kill_process(self, pid: int) -> None:
-        """Kill a program that holds a record."""
+        """Kill a client that holds a record."""
         self._node.host_later(0.0, lambda: self._node.workers.kill(pid))
 
     # -- other nodes --------------------------------------------------------------------------
@@ -68,7 +68,7 @@ class SimNodeHost:
             self._node.disk.tell(still=effect.still)
 
     def take_lock(self, effect: effects.TakeLock) -> None:
-        """Try for the cluster lock."""
+        """Try to acquire the cluster lock."""
         self._lock.take(self._node, effect.attempt, only_look=effect.only_look)
 
     def write_lock_value(self, effect: effects.WriteLockValue) -> None:
@@ -85,7 +85,7 @@ class SimNodeHost:
         self._node.switch.fence(self._node, effect)
 
     def stop_fence(self, pnn: int) -> None:
-        """Give up turning a node off."""
+        """Cancel the fencing of a node."""
         assert self._node.switch is not None
         self._node.switch.stop(self._node, pnn)
 
@@ -123,20 +123,20 @@ class SimNodeHost:
     # -- event scripts and addresses --------------------------------------------------------------
 
     def run_event(self, effect: effects.RunEvent) -> None:
-        """The event `monitor` checks the simulated service. Every other event ends well at once."""
+        """The event `monitor` checks the simulated service. Every other event succeeds at once."""
         if effect.name == "monitor" and self._node.check_service is not None:
             self._node.check_service(self._node, effect.event_id)
         else:
             self._answer(inputs.EventEnded(effect.event_id, 0))
 
     def stop_event(self, event_id: int) -> None:
-        """A simulated event runs to its end all the same."""
+        """A simulated event runs to its end anyway."""
 
     def tell_administrator(self, event: str, facts: tuple[tuple[str, str], ...]) -> None:
         """Nobody reads notifications of a simulation."""
 
     def change_addresses(self, effect: effects.AddressEffect) -> None:
-        """Put or remove an address. Announcements and connections of clients are not simulated."""
+        """Add or remove an address. Announcements and connections of clients are not simulated."""
         if isinstance(effect, effects.RemoveAddress):
             self._node.on_removal(self._node, effect.address)
         match effect:
@@ -155,7 +155,7 @@ class SimNodeHost:
         """No service manager runs."""
 
     def exit(self, effect: effects.Exit) -> None:
-        """End the daemon."""
+        """Stop the daemon."""
         self._node.later(0.0, lambda: self._node.crash(f"exits: {effect.reason}"))
 
     # -- files ----------------------------------------------------------------------------------

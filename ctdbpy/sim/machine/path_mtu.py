@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Paths that carry only small packets, and the probes by which nodes find them, as in `net.links.path_mtu`."""
+"""Paths that carry only small packets, and the probes that find them, as in `net.links.path_mtu`."""
 
 from __future__ import annotations
 

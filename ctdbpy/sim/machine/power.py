@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The power switch that fences simulated nodes, and the daemon's side of it, as in `daemon.fencing.fences`.
 
-A fence command takes some time. It can fail, report a failure although it has switched the node off, or hang
-until the daemon's time limit. A request that it has sent reaches the switch even if the command's own machine
+A fence command takes some time. It can fail, report a failure although it has powered the node off, or hang
+until the daemon's timeout. A request that it has sent reaches the switch even if the command's own machine
 dies.
 
-With a shared disk, its first device is that disk: the lost node is asked there to give up.
+With a shared disk, its first device is that disk: the lost node is asked there to self-fence.
 """
 
 from __future__ import annotations
@@ -26,9 +26,10 @@ WORK_S: Final = (0.001, 0.01)
 SLOW_WORK_S: Final = (0.3, 6.0)
 #: How long the switch takes.
 SWITCH_S: Final = (0.01, 0.3)
-#: The daemon starts a command at most this long after the core has decided it, as `daemon.fencing.fences` does.
+#: The daemon starts a command at most this long after the core has decided it, as `daemon.fencing.fences`
+#: does.
 LATE_S: Final = 0.4
-#: The daemon's time limit for a command.
+#: The daemon's timeout for a command.
 TIMEOUT_S: Final = 4.0
 #: The same for an answer by the shared disk.
 DISK_TIMEOUT_S: Final = 5.0
@@ -44,7 +45,7 @@ PAUSE_S: Final = (0.05, 3.0)
 #: How likely an administrator confirms after a failed command that the node is off (if it is), and how soon.
 CONFIRMS: Final = 0.4
 CONFIRM_S: Final = (0.1, 2.0)
-#: When a fenced node is switched on again. With the likelihood EARLY that is so early that the other nodes
+#: When a fenced node is powered on again. With the probability EARLY that is so early that the other nodes
 #: may not have noticed yet that it was off.
 BOOT_S: Final = (2.0, 10.0)
 EARLY: Final = 0.2
@@ -78,11 +79,11 @@ class PowerSwitch:
         self._world = world
         self._nodes = nodes
         self._random = Random(f"power switch {world.seed}")
-        #: Number of machines switched off so far.
+        #: Number of machines powered off so far.
         self.taken = 0
         #: Called with (node, target) when `node` starts its fence command for `target`.
         self.on_begin: Callable[[SimNode, SimNode], None] = lambda _node, _target: None
-        #: Called with (node, target) just before `target` is switched off for `node`.
+        #: Called with (node, target) just before `target` is powered off for `node`.
         self.on_switch: Callable[[SimNode, SimNode], None] = lambda _node, _target: None
         #: Called with (node, target) when an administrator confirms to `node` that `target` is off.
         self.on_confirm: Callable[[SimNode, SimNode], None] = lambda _node, _target: None
@@ -94,7 +95,7 @@ class PowerSwitch:
         self.is_first_dead = self.devices > 1 and own.random() < 0.5
         self._disks = int(disks)
         self.devices += self._disks
-        #: Number of nodes that have given up because they were asked by the disk.
+        #: Number of nodes that have self-fenced after a request on the shared disk.
         self.confirmed = 0
 
     def fence(self, node: SimNode, wanted: effects.Fence) -> None:
@@ -178,7 +179,7 @@ class PowerSwitch:
         target = order.target
         is_dead = self.is_first_dead and order.attempt % self.devices == self._disks
         if outcome == "fails" or is_dead or (target.is_up and sum(each.is_up for each in self._nodes) == 1):
-            # Never switch off the last running node: it has the only copy of all records.
+            # Never power off the last running node: it has the only copy of all records.
             self._end(order, "the switch does not answer")
             return
         if target.has_power:

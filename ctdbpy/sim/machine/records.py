@@ -39,7 +39,7 @@ class MemoryRecords(Engine):
         self._flags: dict[int, DbFlag] = {}
         self._names: dict[int, str] = {}
         self.lmasters: tuple[int, ...] = ()
-        # `_expired`: the lease had ended at the last check. `_held`: no record is served since it ended.
+        # `_expired`: the lease had expired at the last check. `_held`: no record is served since it ended.
         self._expired = False
         self._held = False
         #: Called with each new map that this node takes: its generation and its lmasters.
@@ -66,7 +66,7 @@ class MemoryRecords(Engine):
     def set_recovery(self, active: bool) -> None:
         """The core has entered or left recovery mode.
 
-        After a lease has ended, records are served again only when a recovery ends and there is a lease.
+        After a lease has expired, records are served again only when a recovery ends and there is a lease.
         """
         if not active:
             self._held = self._expired

@@ -28,14 +28,14 @@ class SimWatchdog:
         self.resets = 0
 
     def feed(self) -> None:
-        """Arm it, or put the reset off."""
+        """Arm it, or postpone the reset."""
         is_armed = self._due_s is not None
         self._due_s = self._world.now_s + self.time_s
         if not is_armed:
             self._world.later(self.time_s, self._look)
 
     def disarm(self) -> None:
-        """The daemon has shut down in the orderly way."""
+        """The daemon has shut down gracefully."""
         self._due_s = None
 
     def _look(self) -> None:

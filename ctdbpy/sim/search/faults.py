@@ -14,7 +14,7 @@ from ctdbpy.sim.faults.lost_disks import LostDisks
 from ctdbpy.sim.machine.locks import ClusterLock
 from ctdbpy.sim.machine.node import SimNode
 
-#: A daemon that restarts is away for this time: less than the others need to go on without it.
+#: A daemon that restarts is away for this time: less than the others need to continue without it.
 RESTART_S: Final = 0.005
 #: A pause outlasts the leases of its node, and an election of the others.
 PAUSE_S: Final = 1.6

@@ -17,13 +17,13 @@ from ctdbpy.sim.workloads.clients import Client, own_key
 from ctdbpy.sim.workloads.transactions import Transactor
 from ctdbpy.wire.constants import RunState
 
-#: A path goes on for this time after its last move. Then everything is repaired.
+#: A path continues for this time after its last move. Then everything is repaired.
 HOLD_S: Final = 2.0
 #: A path with more steps before its repair has nodes that never stop sending.
 STEPS_MAX: Final = 20_000
-#: How often a program changes its record. This is less than `checkers.LATE_S`.
+#: How often a client changes its record. This is less than `invariants.FREEZE_GRACE_S`.
 WRITE_S: Final = 0.045
-#: How often programs are started on nodes that have none, and look whether a transaction is due.
+#: How often clients are started on nodes that have none, and check whether a transaction is due.
 LOOK_S: Final = 0.15
 #: The moves that are no faults: see `Timing`.
 LATE: Final = "late"
@@ -90,7 +90,7 @@ class Path(Cluster):
         self._end_s = 0.0
         self._is_peace = False
         self._served_s = 0.0
-        #: Of the node that leads at the start, if that is at rest.
+        #: Of the node that leads at the start, for the start `rest`.
         self._first_leadership: Leadership | None = None
 
     @property
@@ -159,7 +159,7 @@ class Path(Cluster):
         FAULTS[move.name].happen(self, *(self.nodes[pnn] for pnn in move.numbers))
 
     def finish(self) -> None:
-        """Go on without further moves, and repair everything. The cluster must come to rest with all data."""
+        """Go on without further moves, and repair everything. The cluster must converge with all data."""
         while not self.is_over:
             self.step()
         self._check_service()
@@ -210,7 +210,7 @@ class Path(Cluster):
             self.world.later(LOOK_S, self._look)
 
     def start_programs(self) -> None:
-        """Start two programs on every node that serves: one for its own record, one for transactions."""
+        """Start two clients on every node that serves: one for its own record, one for transactions."""
         self._programs[:] = [program for program in self._programs if program.lives]
         running = {(program.node, type(program)) for program in self._programs}
         for node in filter(_serves, self.nodes):

@@ -124,7 +124,7 @@ def _scout(path: Path, level: Level | None) -> tuple[Outcome, list[Move]]:
 
 
 def _checked(path: Path, run: Callable[[], None]) -> Outcome:
-    """Any exception counts as a failure, with its traceback: it may be a mistake of the simulator."""
+    """Any exception counts as a failure, with its traceback: it may be a bug in the simulator."""
     before, failure = path.steps, ""
     try:
         run()

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Simulated local programs, which change records exactly as smbd does.
+"""Simulated local clients, which change records exactly as smbd does.
 
 A client reads the record in its node's own TDB. If the node is dmaster, the client adds one to the counter in
-the record. Otherwise it asks the daemon for the record, and tries again when the answer comes. Clients go on
-while the daemon stalls. They hang in libtdb while a database is locked.
+the record. Otherwise it asks the daemon for the record, and tries again when the answer comes. Clients
+continue while the daemon stalls. They hang in libtdb while a database is locked.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ def own_key(node: SimNode) -> bytes:
 
 
 class Program(ABC):
-    """A local program that is connected to its node's daemon and has one database attached."""
+    """A local client that is connected to its node's daemon and has one database attached."""
 
     def __init__(self, world: World, node: SimNode, name: str, attach: Control, pid: int = 0) -> None:
         self.world = world
         self.node = node
         self.db_id = db_id_of(name)
         self.reqid = 0
-        #: Since when the program waits for an answer; None if it does not.
+        #: Since when the client waits for an answer; None if it does not.
         self.asked_s: float | None = None
         self.is_stopped = False
         self.is_dead = False
@@ -59,7 +59,7 @@ class Program(ABC):
 
     @property
     def lives(self) -> bool:
-        """True while its node runs and its connection to the daemon stands."""
+        """True while its node runs and its connection to the daemon is open."""
         return (
             not self.is_dead
             and self.node.is_up
@@ -69,11 +69,11 @@ class Program(ABC):
 
     @property
     def is_locked_out(self) -> bool:
-        """True while the database is frozen: a real program would hang in libtdb until the thaw."""
+        """True while the database is frozen: a real client would hang in libtdb until the thaw."""
         return self.node.workers.is_locked(self.db_id)
 
     def end(self) -> None:
-        """The program's process ends."""
+        """The client's process ends."""
         self.is_dead = True
 
     def control(self, opcode: Control, data: bytes, srvid: int = 0) -> None:
@@ -88,7 +88,7 @@ class Program(ABC):
         self.node.later(0.0, self.node.work)
 
     def later(self, seconds: float, act: Callable[[], None]) -> None:
-        """Call `act` after this time, or when the machine goes on if it is paused then."""
+        """Call `act` after this time, or when the machine continues if it is paused then."""
         self.node.host_later(seconds, act)
 
     def pause(self, seconds: float, act: Callable[[], None]) -> None:
@@ -100,7 +100,7 @@ class Program(ABC):
         while (length := packets.peek_length(self._received)) is not None and len(self._received) >= length:
             packet = packets.decode(self._received[:length])
             self._received = self._received[length:]
-            # The program wakes up a moment later. By then the record may have moved on to another node.
+            # The client wakes up a moment later. By then the record may have moved on to another node.
             self.later(self.world.random.expovariate(20000), partial(self._take, packet))
 
     def _take(self, packet: packets.Packet) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Simulated programs that hold the chain lock of one record while they use another database.
+"""Simulated clients that hold the chain lock of one record while they use another database.
 
 smbd does that in every open: it holds the file's record of locking.tdb while it changes records of other
 databases, or commits a transaction. A freeze of the first database waits until it is done.
@@ -19,12 +19,12 @@ from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
 from ctdbpy.wire.controls import Control
 
-#: The database in which these programs hold a record.
+#: The database in which these clients hold a record.
 OUTER: Final = "outer.tdb"
-#: Each node has one program of each kind at a time.
+#: Each node has one client of each kind at a time.
 CLIENT_PID: Final = 101
 TRANSACTOR_PID: Final = 102
-#: How long a program works between taking the lock and using the other database.
+#: How long a client works between taking the lock and using the other database.
 WORK_S: Final = (0.001, 0.03)
 #: How long Samba waits before it repeats a commit.
 COMMIT_RETRY_S: Final = 0.02
@@ -33,7 +33,7 @@ RECOVERY_S: Final = 2.0
 
 
 class ChainLock(Program):
-    """A program's handle of `OUTER`, with which it locks a record of its own."""
+    """A client's handle of `OUTER`, with which it locks a record of its own."""
 
     def __init__(self, world: World, node: SimNode, pid: int, on_kill: Callable[[], None]) -> None:
         self.is_held = False
@@ -142,7 +142,7 @@ class NestingTransactor(Transactor):
 
 
 class NoDeadlock(Checker):
-    """Without faults, a recovery ends quickly although programs hold records and need others."""
+    """Without faults, a recovery ends quickly although clients hold records and need others."""
 
     def __init__(self, history: History, world: World) -> None:
         super().__init__(history)

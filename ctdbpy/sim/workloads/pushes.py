@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Simulated programs that push records as smbd does for persistent handles, and their checker.
+"""Simulated clients that push records as smbd does for persistent handles, and their checker.
 
-Each program changes and deletes one record of its own. In between it reads those of the other nodes, so
+Each client changes and deletes one record of its own. In between it reads those of the other nodes, so
 records migrate while their pushes are in flight.
 """
 
@@ -62,7 +62,7 @@ class NoLostPushes(Checker):
         self._least.pop(key, None)
 
     def read(self, node: SimNode, key: bytes, number: int) -> None:
-        """A program has read a record on its dmaster."""
+        """A client has read a record on its dmaster."""
         if self._is_current(node) and number < self._least.get(key, 0):
             raise self.fail(f"n{node.pnn} reads {number} in {key!r}, after push {self._least[key]}")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Simulated programs that commit transactions to a persistent database, one in the cluster at a time."""
+"""Simulated clients that commit transactions to a persistent database, one in the cluster at a time."""
 
 from __future__ import annotations
 
@@ -24,29 +24,29 @@ PERSISTENT: Final = "transactions.tdb"
 #: The key of the record with the number of the last transaction.
 TXN_KEY: Final = b"transaction"
 THINK_S: Final = (0.02, 0.3)
-#: The database of the record that a program has to own before it begins a transaction.
+#: The database of the record that a client has to own before it begins a transaction.
 LOCKS: Final = "locks.tdb"
-#: How long a program waits if another one has the lock.
+#: How long a client waits if another one has the lock.
 TAKEN_S: Final = 0.02
-#: How long a program takes to find out that a holder of the lock at another site has ended.
+#: How long a client takes to find out that a holder of the lock at another site has ended.
 FAR_DEATH_S: Final = 1.0
 
 
 class Turn:
-    """A lock that lets one program at a time commit. Samba's g_lock does that with a volatile record.
+    """A lock that lets one client at a time commit. Samba's g_lock does that with a volatile record.
 
-    The lock is free again when its holder ends, or when the cluster goes on without the holder's node.
+    The lock is free again when its holder ends, or when the cluster continues without the holder's node.
     """
 
     def __init__(self, is_excluded: Callable[[SimNode], bool]) -> None:
         self._is_excluded = is_excluded
         self.lineage = Lineage()
         self._holder: Transactor | None = None
-        #: When a program at another site first asked for a holder that had ended.
+        #: When a client at another site first asked for a holder that had ended.
         self._asked_s: float | None = None
 
     def take(self, program: Transactor) -> bool:
-        """Try to take the lock. Returns True if the program holds it now."""
+        """Try to take the lock. Returns True if the client holds it now."""
         holder = self._holder
         if self._is_excluded(program.node):
             return False
@@ -92,7 +92,10 @@ class Transactor(Program):
         super().__init__(world, node, name, Control.DB_ATTACH_PERSISTENT)
 
     def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
-        """The database is attached, or the commit has succeeded or failed. Then go on with the next one."""
+        """The database is attached, or the commit has succeeded or failed.
+
+        Then continue with the next one.
+        """
         assert isinstance(packet, packets.ReplyControl)
         if not self._is_attached:
             self._is_attached = packet.status == 0
@@ -159,10 +162,10 @@ class LockingTransactor(Transactor):
     """Takes a lock in a record before each transaction, as Samba does (g_lock). For clusters over two sites.
 
     There it matters that the record cannot arrive before the transactions of its last holder. `Turn` only
-    tells whether the program in the record still holds the lock.
+    tells whether the client in the record still holds the lock.
     """
 
-    #: So long that a distant program gets its turn, too.
+    #: So long that a distant client gets its turn, too.
     think_s = (0.2, 1.5)
 
     def __init__(

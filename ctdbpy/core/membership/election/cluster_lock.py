@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""This node's hold on the cluster lock, and its checks whether another node holds it.
+"""Acquires and releases the cluster lock, and checks whether another node holds it.
 
 Source: docs/membership.md; docs/reference 7.8, 7.11.
 """
@@ -22,7 +22,7 @@ from ctdbpy.wire.timeouts import LOCK_KEPT_S
 
 #: Waits between attempts to take the lock. The last one repeats.
 RETRY_WAITS_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8)
-#: An attempt without an answer for this long is reported. It goes on until `cluster lock timeout`.
+#: An attempt without an answer for this long is reported. It continues until `cluster lock timeout`.
 SLOW_S: Final = 5.0
 #: Timeout of a check whether the lock is free, the same as upstream's.
 CHECK_TIMEOUT_S: Final = 5.0
@@ -31,17 +31,17 @@ CHECK_WAIT_S: Final = 0.1
 #: A problem that repeats is logged again after this time.
 LOG_AGAIN_S: Final = 60.0
 
-#: Subject of the trouble that this node reports if the lock fails or hangs.
+#: Key of the warning that this node reports if the lock fails or hangs.
 _TROUBLE: Final = "taking the cluster lock"
 _HANGS: Final = "its file system or its service is slow or hangs"
 
 
 class Hold(Enum):
-    """This node's hold on the lock."""
+    """Whether this node holds the lock, or tries to."""
 
     #: It does not want the lock.
     IDLE = "idle"
-    #: An attempt is under way.
+    #: An attempt is in progress.
     TRYING = "trying"
     #: It waits before its next attempt.
     WAITING = "waiting"
@@ -58,9 +58,9 @@ HOLD_TRANSITIONS: Final[Mapping[Hold, tuple[Hold, ...]]] = {
 
 @dataclass(slots=True)
 class _Check:
-    """A check under way: could this node take the lock, although the leader should hold it?
+    """A check in progress: could this node take the lock, although the leader should hold it?
 
-    waited: the ends of recoveries that wait for the result, until `wait_until_s` at the latest.
+    waiters: recoveries that wait for the result, until `wait_until_s` at the latest.
     """
 
     attempt: int
@@ -77,9 +77,9 @@ class _Check:
 
 
 class ClusterLock:
-    """Takes the lock between `acquire` and `release`, again and again if need be. Checks it at other times.
+    """Tries to hold the lock between `acquire` and `release`. Otherwise checks that the leader holds it.
 
-    on_free(leader, hold): this node could take the lock although `leader` leads. `hold` is what that node had
+    on_free(leader, view): this node could take the lock although `leader` leads. `view` is what that node had
     reported about the lock before the check. Returns why a recovery must not end, or "".
     on_latency(seconds), on_check_latency(seconds): how long an attempt or a check took.
     """
@@ -97,7 +97,7 @@ class ClusterLock:
         self._on_latency = on_latency
         self._on_check_latency = on_check_latency
         self._hold = Hold.IDLE
-        #: Why the last hold has ended.
+        #: Why the lock was last released or lost.
         self.why_not_held = "this node has not taken it"
         #: The lock was taken from this node since `acquire`, for example with its file.
         self.is_lost = False
@@ -110,7 +110,7 @@ class ClusterLock:
         self._check: _Check | None = None
         #: By kind of problem: the text that was logged last, and when to log it again.
         self._logged: dict[str, tuple[str, float]] = {}
-        #: Result of the present recovery's check, if it came before the recovery asked for it.
+        #: Result of the current recovery's check, if it came before the recovery asked for it.
         self._found: str | None = None
         #: The lock file has been seen on a file system that other hosts can see, too.
         self.was_mounted = False
@@ -127,7 +127,7 @@ class ClusterLock:
 
     @property
     def is_program(self) -> bool:
-        """Whether a program takes the lock. It can only check the lock by taking it for a moment."""
+        """Whether a mutex helper takes the lock. It can only check the lock by taking it for a moment."""
         return self._state.cluster_lock.startswith("!")
 
     @property
@@ -155,14 +155,14 @@ class ClusterLock:
             self._try()
 
     def release(self, reason: str) -> None:
-        """Give the lock back, or stop trying to take it."""
+        """Release the lock, or stop trying to take it."""
         self._state.lock.is_contended = False
         if self.is_wanted:
             self._give_back(reason)
             self._enter(Hold.IDLE)
 
     def retake(self, reason: str) -> None:
-        """Give the lock back and take it again, because this node cannot be sure that it still holds it.
+        """Release and reacquire the lock, because this node cannot be sure that it still holds it.
 
         A leader that needs the lock steps down meanwhile.
         """
@@ -177,7 +177,7 @@ class ClusterLock:
         elif self._hold is Hold.TRYING and answer.attempt == self._attempt:
             self._tried(answer)
         elif answer.outcome is LockOutcome.HELD and not (self.is_held and answer.attempt == self._attempt):
-            # This attempt was given up, but has taken the lock after all. No node could ever take it again if
+            # This attempt was aborted, but has taken the lock after all. No node could ever take it again if
             # it were not released.
             self._state.emit(DropLock(answer.attempt))
 
@@ -213,14 +213,17 @@ class ClusterLock:
         return promise
 
     def value_written(self, written: LockValueWritten) -> None:
-        """The oldest write has ended. If it failed, the cluster goes on: clients are waiting."""
+        """The oldest write has ended. If it failed, the cluster continues: clients are waiting."""
         if self._writes and written.attempt == self._attempt:
             if written.error:
                 self._log(LogLevel.WARNING, f"{self.name} has an old generation: {written.error}")
             self._writes.pop(0).resolve(None)
 
     def paused(self, seconds: float) -> None:
-        """This host was paused. If the others have given it up, the file system may have done so, too."""
+        """This host was paused.
+
+        If the others have declared it dead, the file system may have done so, too.
+        """
         if self._state.policy.lock_decides and seconds >= self._state.silence_s:
             self.retake(f"this host was paused for {seconds:.2f} s")
         if self._state.policy.lock_decides and LOCK_KEPT_S <= seconds < self._state.silence_s:
@@ -235,7 +238,7 @@ class ClusterLock:
             self._unsure_until_s = 0.0
             self.retake("this host was paused, and a node that cannot be reached may have it")
         if self.is_program and state.leadership.role is Role.FOLLOWER:
-            # A lock program is not checked regularly, so its trouble would outlast the cause. Until a node
+            # A mutex helper is not checked regularly, so its warning would outlast the cause. Until a node
             # leads, the failure has to count: otherwise failing nodes would pass the lead around without end.
             self._succeed()
         if not state.lock.is_stalled or not state.policy.lock_decides:
@@ -297,7 +300,7 @@ class ClusterLock:
 
     def _give_back(self, reason: str) -> None:
         if self.is_held:
-            self._state.log(LogLevel.NOTICE, f"{self.name} is given back: {reason}")
+            self._state.log(LogLevel.NOTICE, f"{self.name} is released: {reason}")
             self.why_not_held = reason
         if self._hold is not Hold.WAITING:
             self._state.emit(DropLock(self._attempt))
@@ -318,7 +321,7 @@ class ClusterLock:
         """Begin to check the lock. A recovery does so at its start, so that its end need not wait long.
 
         Does nothing if this node wants the lock itself.
-        is_patrol: a regular check, outside recoveries. Only `on_free` gets the result.
+        is_periodic: a periodic check, outside recoveries. Only `on_free` gets the result.
         """
         if not is_patrol:
             self._found = None
@@ -403,7 +406,7 @@ class ClusterLock:
         return self._due_s if check is None else earliest(check.began_s + CHECK_TIMEOUT_S, check.wait_until_s)
 
     def wake(self, now_s: float) -> None:
-        """Retry, or end what has run out of time."""
+        """Retry, or handle a timeout."""
         state, check, timeout_s = self._state, self._check, self._state.config.lock_timeout_s
         if check is not None and now_s >= check.began_s + CHECK_TIMEOUT_S:
             self._log(LogLevel.WARNING, f"no answer within {CHECK_TIMEOUT_S:g} s whether {self.name} is held")
@@ -429,7 +432,7 @@ class ClusterLock:
         assert (self._state.lock.view == holds(self._attempt)) is self.is_held, self._state.lock
         assert self.is_held or not self._state.lock.is_stalled
 
-    # -- in detail --------------------------------------------------------------------------------
+    # -- internals --------------------------------------------------------------------------------
 
     @property
     def _hang_level(self) -> LogLevel:
@@ -440,7 +443,7 @@ class ClusterLock:
         return self._last_attempt
 
     def _note(self, answer: LockAnswered) -> None:
-        """Note on which file system the lock lies."""
+        """Note on which file system the lock is."""
         if answer.outcome in (LockOutcome.HELD, LockOutcome.CONTENDED):
             self._state.lock.disk = answer.disk
             self.was_mounted |= not answer.disk
@@ -456,7 +459,10 @@ class ClusterLock:
         self._state.trouble(_TROUBLE, text + remark)
 
     def _log(self, level: LogLevel, text: str) -> None:
-        """Log a problem that may repeat with every attempt. The same text is logged once per LOG_AGAIN_S."""
+        """Log a problem that may repeat with every attempt.
+
+        The same text is logged once per LOG_INTERVAL_S.
+        """
         kind = text.partition(" ")[0]
         logged, again_s = self._logged.get(kind, ("", 0.0))
         if text != logged or self._state.now_s >= again_s:

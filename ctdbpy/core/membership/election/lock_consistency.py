@@ -9,7 +9,7 @@ lock, and another node leads. Otherwise, also if there is no majority for either
 free has the wrong one.
 
 A node with the wrong lock never leads. It takes part in one more recovery, because it may have records that
-no other node has. Then it is left out, as a banned node is, until its lock is right.
+no other node has. Then it is excluded, as a banned node is, until its lock is right.
 
 Source: docs/membership.md; docs/decisions/006.
 """
@@ -31,26 +31,26 @@ from ctdbpy.wire.profiles import NO_LOCK, Profile, free, is_free, seen
 
 #: If the lock is in doubt, it is checked again after this time: its holder may just have lost it.
 CONFIRM_S: Final = 0.5
-#: How often a node with a leader checks the lock, and how often a node that is left out does.
+#: How often a node with a leader checks the lock, and how often a node that is excluded does.
 PATROL_S: Final = 10.0
 RETURN_S: Final = 5.0
-#: A node is left out when its lock has been in doubt for this long.
+#: A node is excluded when its lock has been in doubt for this long.
 LEAVE_S: Final = 2.0
-#: If no node has led for this long, a node with a wrong lock may lead again. Not if the lock decides.
+#: If no node has led for this long, a node with a wrong lock may lead again. Not if the lock is the quorum.
 RETRY_S: Final = 30.0
 #: The same with any quorum, for a lock that is only suspect.
 RETRY_SUSPECT_S: Final = 3.0
-#: A lock that is not shown to be shared is reported after this time. Other nodes may still start.
+#: A lock that is not verified to be shared is reported after this time. Other nodes may still start.
 UNSHOWN_S: Final = 3.0
 
 _TROUBLE: Final = "cluster lock"
 
 
 class Verdict(Enum):
-    """What a node thinks of its own lock. With any verdict but TRUSTED it does not lead."""
+    """Whether a node trusts its own lock. With any verdict but TRUSTED it does not lead."""
 
     TRUSTED = "trusted"
-    #: One check has found it free. The leader may have given it back just before.
+    #: One check has found it free. The leader may have released it just before.
     SUSPECT = "suspect"
     WRONG = "wrong"
     #: The node has banned itself.
@@ -66,7 +66,7 @@ VERDICT_TRANSITIONS: Final[Mapping[Verdict, tuple[Verdict, ...]]] = {
 
 
 class LockConsistency:
-    """Judges this node's lock by what this node and the others find."""
+    """Evaluates this node's lock by what this node and the others find."""
 
     def __init__(self, state: State, lock: ClusterLock, flags: Flags) -> None:
         self._state = state
@@ -75,18 +75,18 @@ class LockConsistency:
         self._verdict = Verdict.TRUSTED
         if not state.cluster_lock:
             state.lock.view = NO_LOCK
-        #: When to check the lock next. The first check is at once, to see on which file system it lies.
+        #: When to check the lock next. The first check is at once, to see on which file system it is.
         self._check_s: float | None = 0.0 if state.cluster_lock else None
         #: As leader: nodes that found the lock free, and for which this node has taken it again since.
         self._answered: set[int] = set()
-        #: When the doubt began, which node led then, and on which local disk the lock file lay.
+        #: When the doubt began, which node led then, and on which local disk the lock file was.
         self._since_s = 0.0
         self._doubted_under = NOBODY
         self._disk = ""
-        #: The leader, as `settle` saw it last, and since when it has been that node.
+        #: The leader, as `reconcile` saw it last, and since when it has been that node.
         self._leader = NOBODY
         self._leader_since_s = 0.0
-        #: Since when this node has had no leader but itself, and a lock that is not shown to be shared.
+        #: Since when this node has had no leader but itself, and a lock that is not verified to be shared.
         self._unshown_since_s: float | None = None
         self._reported = ""
         #: This node has held its lock, or has seen a leader hold it.
@@ -118,7 +118,7 @@ class LockConsistency:
         return f"this node and others could take {self._lock.name} although leader {leader} holds it"
 
     def settle(self) -> None:
-        """Judge the lock again. Leave the cluster if it is wrong, return if it is right."""
+        """Reevaluate the lock. Leave the cluster if it is wrong, return if it is right."""
         state = self._state
         is_held = self._lock.is_held or state.lock.view == seen(state.leader)
         self._is_proven |= is_held
@@ -158,13 +158,13 @@ class LockConsistency:
             self._check_s = min(self._check_s, state.now_s + CONFIRM_S)
         self._report_unshown()
 
-    # -- judging ----------------------------------------------------------------------------------
+    # -- verdict ----------------------------------------------------------------------------------
 
     def _may_be_dead(self, leader: int) -> bool:
         """True until the leader has sent a packet after its lock was found free.
 
-        The file system may release the lock of a dead leader before this node gives that leader up. This node
-        then has the right lock, and must be able to lead. A remote node never leads.
+        The file system may release the lock of a dead leader before this node declares that leader dead. This
+        node then has the right lock, and must be able to lead. A remote node never leads.
         """
         state = self._state
         if state.own.is_remote or not (self._is_proven and self._verdict is Verdict.TRUSTED):
@@ -244,7 +244,7 @@ class LockConsistency:
         return against > (0 if found.get(leader, ("", ""))[1] else in_favour + 1)
 
     def _free_views(self) -> tuple[str, str]:
-        """What a node reports if it finds the leader's present hold free: first, and again."""
+        """What a node reports if it finds the leader's lock free: under one leader, and under a second."""
         state = self._state
         hold = state.lock.view if state.is_leader else self._profile(state.leader).lock
         return free(state.leader, hold), free(state.leader, hold, again=True)
@@ -361,10 +361,10 @@ class LockConsistency:
         return earliest(self._check_s, self._retry_s, leave_s if leave_s > self._state.now_s else None)
 
     def wake(self, now_s: float) -> None:
-        """Check the lock if it is time. `settle` does the rest at the end of each step."""
+        """Check the lock if it is time. `reconcile` does the rest at the end of each step."""
         if self._check_s is not None and now_s >= self._check_s:
             self._check_s = None
-            # A lock program can only check the lock by taking it for a moment. So it is run only if there is
+            # A mutex helper can only check the lock by taking it for a moment. So it is run only if there is
             # a doubt.
             if not self._lock.is_program or self._state.lock.doubt:
                 self._lock.begin_check(is_patrol=True)

@@ -35,7 +35,7 @@ FIRST_WAIT_S: Final = 1.5
 #: A node that has just become able to lead, or is linked to all others, listens this long: a leader tells it
 #: at once.
 SHORT_WAIT_S: Final = 0.2
-#: How long a node accepts a leader that it has not heard itself.
+#: How long a node accepts a leader without an announcement from that leader.
 UNHEARD_S: Final = 1.0
 #: How long a winner waits for an answer of a cluster lock that it can do without. An error should come first.
 OPTIONAL_LOCK_S: Final = 0.75
@@ -54,21 +54,21 @@ class Election:
     """This node's part in elections. It keeps `state.leadership`.
 
     send_profile: sends this node's profile to the nodes that lack it. They need the term in it before they
-    hear an announcement.
+    receive an announcement.
     """
 
     def __init__(self, state: State, lock: ClusterLock, send_profile: Callable[[], None]) -> None:
         self._state = state
         self._lock = lock
         self._send_profile = send_profile
-        #: When the present role's timer runs out.
+        #: When the current role's timer expires.
         self.deadline_s: float | None = None
-        #: The priority time: the node that has been fit to lead for longest wins.
+        #: The priority time: the node that has been eligible to lead for longest wins.
         self._since = Timeval(0, 0)
-        #: By pnn, this node included: the claims of the election under way.
+        #: By pnn, this node included: the claims of the election in progress.
         self._claims: dict[int, ElectionMessage] = {}
         self._highest_term_number = 0
-        #: What `settle` saw last.
+        #: What `reconcile` saw last.
         self._could_lead = False
         self._lock_failed = False
         #: Lines that were logged since this node last had a leader.
@@ -178,7 +178,7 @@ class Election:
             self._call_election(f"leader {pnn} cannot be reached any more")
 
     def wake(self, now_s: float) -> None:
-        """The present role's timer has run out."""
+        """The current role's timer has expired."""
         state = self._state
         match self._role:
             case Role.ELECTING:
@@ -193,7 +193,7 @@ class Election:
             case Role.LEADERLESS | Role.AWAITING_WINNER | Role.FOLLOWER | Role.CUT_OFF:
                 self._enter(Role.LEADERLESS, state.config.leader_timeout_s)
                 if state.can_lead():
-                    self._call_election("no leader was heard")
+                    self._call_election("no leader has announced itself")
 
     def settle(self) -> None:
         """Make the transitions that follow from changed facts."""
@@ -201,7 +201,7 @@ class Election:
         obstacle = state.obstacle_to_leading()
         lock_fails_now, self._lock_failed = state.lock.fails and not self._lock_failed, state.lock.fails
         if state.is_inactive or lock_fails_now:
-            # Any node that has been fit for longer wins the next election.
+            # Any node that has been eligible for longer wins the next election.
             self._since = state.timeval(state.now_s)
         if not obstacle and not self._could_lead:
             self._listen_briefly()
@@ -264,7 +264,7 @@ class Election:
             self._name_leader(caller)
             return
         elif informant != caller and informant in state.linked:
-            # For all that this node knows, its informant still has a live leader.
+            # As far as this node knows, its informant still has a live leader.
             return
         self._begin_election()
 
