@@ -33,7 +33,7 @@ def extensions() -> list[Extension]:
             [str(source)],
             language="c++",
             libraries=["tdb"],
-            depends=[str(header) for header in sorted(source.parent.glob("*.hpp"))],
+            depends=[str(header) for header in sorted(source.parent.rglob("*.hpp"))],
             extra_compile_args=["-O2", "-g1"],
         )
         for source in sorted(Path("ctdbpy").rglob("*.pyx"))

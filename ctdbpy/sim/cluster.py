@@ -187,7 +187,7 @@ class Cluster:
                 ShutOutForGood(self.history),
             )
         # There are many changes, so only the checkers that use them are called.
-        self._on_change = [each.changed for each in self.checkers if _listens(each, "changed")]
+        self._on_change = [each.changed for each in self.checkers if _listens(each, "on_change")]
         if self.switch is not None:
             self.switch.on_begin = self._fencing
             self.switch.on_switch = self._switched_off

@@ -41,7 +41,7 @@ CLIENTS_EVERY_S: Final = 0.5
 _TOLD: Final = re.compile(
     r"n\d+ (this node leads|cluster lock .* is held elsewhere|recovery (begins|done|failed)|own flags|exits)"
     r"|n\d+ (suspended until|resumed service)"
-    r"|n\d+ node \d+ is (banned|lost|fenced|spared|taken for fenced)|n\d+ cannot fence"
+    r"|n\d+ node \d+ is (banned|lost|fenced|spared|considered fenced)|n\d+ cannot fence"
     r"|^(?!n\d+ )"
     r"|n\d+ (boots|crashes|loses|pauses|goes on|stalls|has (a|n\d+) )"
     r"|n\d+ is (slow|stopped|continued|shut|told|switched)"
@@ -51,7 +51,7 @@ _FIGURES: Final = (
     (re.compile(r" in \d+\.\d+ s: generation \d+, \d+ databases"), ""),
     # Two nodes notice the same end in different ways. Which comes first is a matter of chance.
     (
-        re.compile(r"closed by the other side|it is gone: its guard says that its daemon has ended"),
+        re.compile(r"closed by the other side|it is gone: its guard reports that its daemon has exited"),
         "it is gone",
     ),
     (re.compile(r"\d+\.\d+ s\b"), "# s"),
@@ -144,7 +144,7 @@ class _Stage:
                 moment_s = self._world.now_s - START_S
                 self._complaints.append(f"at {moment_s:g}: expected {' '.join(words[1:])}: {wrong}")
         else:
-            self._named(f"deed_{verb}")(*rest)
+            self._named(f"do_{verb}")(*rest)
 
     def _named(self, name: str) -> Callable[..., str | None]:
         found: Callable[..., str | None] | None = getattr(self, name, None)

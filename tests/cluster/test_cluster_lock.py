@@ -295,7 +295,7 @@ def test_a_stalled_leader_gives_up_the_lock(which: str, request: pytest.FixtureR
     finally:
         stand.lab.run(old, ["kill", "-CONT", pid], timeout_s=LIMIT_S)
     # Which message comes first depends on what the daemon notices first: the lost lock, or the new leader.
-    stand.wait_logged(old, r"cluster lock .* is (lost: the daemon has been stalled for 2\.5 s|given back)")
+    stand.wait_logged(old, r"cluster lock .* is (lost: the daemon has been stalled for 2\.5 s|released)")
     assert stand.wait_one_cluster(stand.lab.nodes) == new
 
 

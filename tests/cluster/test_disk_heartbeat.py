@@ -173,7 +173,7 @@ def test_a_disk_that_one_node_has_lost_moves_its_addresses_and_one_that_all_have
     led, victim, _other = scene.leader_and_others()
     scene.path("hang")
     for host in scene.cluster.hosts:
-        scene.wait_said(host, "no other node reaches it, so all go on")
+        scene.wait_said(host, "no other node reaches it, so all keep serving")
     assert scene.states(led) == ["OK"] * 3
     scene.path("gone", victim)
     scene.path("works", *(host for host in scene.cluster.hosts if host != victim))

@@ -247,7 +247,7 @@ def test_while_the_fence_command_fails_all_nodes_wait_until_an_administrator_con
     finally:
         for host in (leader, stays):
             lab.run(host, ["umount", hidden], timeout_s=LIMIT_S)
-    scene.tells(leader, f"node {number} is taken for fenced", "recovery begins", "recovery done")
+    scene.tells(leader, f"node {number} is considered fenced", "recovery begins", "recovery done")
     scene.serves(leader, stays)
     scene.put_right(victim)
     scene.serves(*lab.nodes)

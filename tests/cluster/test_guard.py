@@ -109,7 +109,7 @@ def test_a_paused_host_is_declared_silent_and_is_suspended_before_it_serves_agai
     finally:
         cluster.lab.thaw("n2")
     stopped = sleeper.wait("suspended until the next recovery, databases are frozen: ")
-    resumed = sleeper.wait("serves again after it was suspended: ")
+    resumed = sleeper.wait("resumed service after a suspension: ")
     assert max(missed) < stopped < resumed
 
 
@@ -119,7 +119,7 @@ def test_a_killed_guard_is_started_again_and_no_node_is_declared_silent(cluster:
     guard = guard_of(cluster, "n1")
     assert guard
     send(cluster, "n1", guard, signal.SIGKILL)
-    own.wait(r"the guard has ended \(its process is gone\): other nodes do not hear this one; restarting it")
+    own.wait(r"the guard has ended \(its process is gone\): other nodes get no heartbeats; restarting it")
     wait_until("there is a guard again", lambda: guard_of(cluster, "n1") not in (0, guard), timeout_s=LIMIT_S)
     cluster.wait_healthy()
     assert not any(log.has("node 1 is gone") for log in others)
@@ -132,20 +132,20 @@ def test_a_hanging_daemon_is_declared_silent_although_its_guard_lives(cluster: C
     send(cluster, "n2", daemon, signal.SIGSTOP)
     try:
         for log in others:
-            stalled = log.wait("node 2 is stalled: its guard lives, its daemon has stalled")
+            stalled = log.wait("node 2 is stalled: its guard is alive, but its daemon has stalled")
             assert stalled <= log.wait("node 2 flags .*-> .*DISCONNECTED.*: it is stalled")
             assert not log.has("node 2 is silent")
     finally:
         send(cluster, "n2", daemon, signal.SIGCONT)
     sleeper.wait("suspended until the next recovery, databases are frozen: ")
-    sleeper.wait("serves again after it was suspended: ")
+    sleeper.wait("resumed service after a suspension: ")
 
 
 @pytest.mark.long
 def test_a_killed_daemon_is_reported_by_its_guard(cluster: Cluster) -> None:
     log = Log(cluster, "n0")
     cluster.kill("n2")
-    log.wait("node 2 is gone: its guard says that its daemon has ended")
+    log.wait("node 2 is gone: its guard reports that its daemon has exited")
     wait_until("its guard has ended", lambda: guard_of(cluster, "n2") == 0, timeout_s=LIMIT_S)
     cluster.start("n2")
 
@@ -205,4 +205,4 @@ def test_a_node_cut_off_from_the_majority_executes_no_call(cluster: Cluster) -> 
             other.wait("recovery mode NORMAL")
     finally:
         cluster.lab.mend("n2")
-    log.wait("serves again after it was suspended: no lease")
+    log.wait("resumed service after a suspension: no lease")

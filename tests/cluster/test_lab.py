@@ -132,7 +132,7 @@ def test_a_command_gets_its_three_streams_and_nothing_else(lab: Lab) -> None:
 
 @pytest.mark.long
 def test_run_kills_a_command_that_takes_too_long_with_its_whole_group(lab: Lab) -> None:
-    with pytest.raises(LabError, match=r"still runs after 3 s; it said:\nbegun"):
+    with pytest.raises(LabError, match=r"still runs after 3 s; output:\nbegun"):
         lab.run("n0", ["sh", "-c", "echo begun; sleep 1000 & sleep 1000"], timeout_s=3)
     _wait_no_process(lab, "n0", "sleep")
 

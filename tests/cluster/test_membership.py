@@ -203,7 +203,7 @@ def test_a_leader_cut_off_from_two_stops_and_comes_back(begin: Begin) -> None:
     scene.tells(
         lost,
         "suspended until the next recovery, databases are frozen: no lease",
-        "serves again after it was suspended: no lease",
+        "resumed service after a suspension: no lease",
     )
     scene.tells(
         scene.leader(),
@@ -212,7 +212,7 @@ def test_a_leader_cut_off_from_two_stops_and_comes_back(begin: Begin) -> None:
         "recovery begins: ",
         "recovery done in .* lmasters ",
         f"node {lost[1:]} .* its link is up",
-        f"node {lost[1:]} brings stale copies.*do not count",
+        f"node {lost[1:]} has stale copies.*do not count",
         r"recovery done in .* lmasters \[0, 1, 2\]",
     )
 
@@ -232,7 +232,7 @@ def test_a_node_without_its_private_link_is_cut_off_although_the_public_one_is_u
     scene.lab.mend(lost)
     scene.lose(lost, began_ns)
     scene.check()
-    scene.tells(lost, "suspended .*: no lease", "serves again after it was suspended")
+    scene.tells(lost, "suspended .*: no lease", "resumed service after a suspension")
     _tells_of_a_loss(scene, lost)
 
 
@@ -258,7 +258,7 @@ def test_a_leader_with_a_one_way_link_to_a_node_continues_without_that_node(
     scene.tells(
         lost,
         "suspended .*: no lease",
-        "serves again after it was suspended",
+        "resumed service after a suspension",
     )
     _tells_of_a_loss(scene, lost)
 
@@ -304,13 +304,13 @@ def test_a_host_that_was_paused_for_five_seconds_comes_back(begin: Begin) -> Non
     scene.lose(lost, began_ns, thawed_ns + 1_000_000_000)
     scene.check()
     scene.tells(lost, "this node leads no more")
-    scene.tells(lost, "suspended .*: no lease", "serves again after it was suspended")
+    scene.tells(lost, "suspended .*: no lease", "resumed service after a suspension")
     scene.tells(
         scene.leader(),
         f"node {lost[1:]} is silent: no heartbeat",
         "this node leads, in term",
         "recovery done in ",
-        f"node {lost[1:]} brings stale copies",
+        f"node {lost[1:]} has stale copies",
     )
 
 
@@ -438,6 +438,6 @@ def _tells_of_a_loss(scene: Scene, lost: str) -> None:
         "recovery begins: the link to node ",
         "recovery done in ",
         f"node {lost[1:]} .* its link is up",
-        f"node {lost[1:]} brings stale copies",
+        f"node {lost[1:]} has stale copies",
         r"recovery done in .* lmasters \[0, 1, 2\]",
     )

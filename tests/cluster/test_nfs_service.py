@@ -273,7 +273,7 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
         worker.stop()
     assert "granted" not in thief.answers()
     assert worker.answers() == {"5"}, "each write at another address was done"
-    steps = ["a grace period has begun", "this node is the lock node", "clients are told"]
+    steps = ["a grace period has begun", "this node is the lock node", "notified clients"]
     log = nfs.log(nfs.lock_node(held.b))
     log = log[log.rindex("is silent") :] if "is silent" in log else log
     assert sorted(steps, key=log.index) == steps

@@ -142,7 +142,7 @@ def test_a_node_without_the_key_is_refused_with_one_line_and_let_in_with_it(lab:
     cluster.wait_healthy(lab.nodes[:2])
     wait_until("node 2 is refused", lambda: links(lab, "n0") == ["secure", "refused"], timeout_s=LIMIT_S)
     found = [each for each in status(lab, "n0")["verdict"]["findings"] if "link with node 2" in each["text"]]
-    assert found and "it speaks plainly" in found[0]["text"]
+    assert found and "it does not answer with TLS" in found[0]["text"]
     lines = [
         line for line in cluster.log("n0").read_text().splitlines() if "refused the link with node 2" in line
     ]

@@ -47,7 +47,7 @@ def test_each_talk_has_a_session_of_its_own_and_closes_it(start: Start, tmp_path
         number = fencer.order(Deed.OFF)
         wait_until(lambda: box.told, "the device has the order")
         fencer.send(Stop(number))
-        assert fencer.answer().error == "it was given up"
+        assert fencer.answer().error == "it was cancelled"
         assert "does not go off" in fencer.ask(Deed.OFF, limit_s=EXPIRING_S).error
         (tmp_path / "lies").unlink()
         assert fencer.ask(Deed.OFF).state == "off"

@@ -23,10 +23,10 @@ _NETWORK = ("partition", "isolate", "cut", "revive")
 _OUT_AND_DEAD = ("isolate", "long_pause", "power", "restart", "revive")
 _FREEZES = ("long_pause", "isolate", "power", "revive")
 _CHANGES = ("resize_in_trouble", "lock_lost", "isolate", "restart")
-_TWO_SIDES = ("MinorityStands", "NoLostWrites", "TransactionsLast")
+_TWO_SIDES = ("MinorityStops", "NoLostWrites", "DurableTransactions")
 _TWO_OWNERS = ("OneDmaster", "NoLostWrites", "RsnRises")
 _DIVERGING = ("blackout", "accept_stale", "isolate", "lock_lost", "revive")
-_UNDONE = ("StaleNodesWait", "NothingVanishes", "TransactionsLast")
+_UNDONE = ("StaleNodesWait", "NothingVanishes", "DurableTransactions")
 _DEATHS = ("crash", "power", "restart", "recover", "revive")
 
 
@@ -98,17 +98,17 @@ def hunt(mutant: Mutant) -> Verdict:
 
 
 TABLE: tuple[Mutant, ...] = (
-    Mutant("nobody waits before it is taken back", mistakes.nobody_waits, ("OthersGoOn",), bad="flaps"),
+    Mutant("nobody waits before it is taken back", mistakes.nobody_waits, ("OthersKeepServing",), bad="flaps"),
     Mutant(
         "who spoils a recovery is asked again",
         mistakes.who_spoils_a_recovery_is_asked_again,
-        ("OthersGoOn",),
+        ("OthersKeepServing",),
         bad="full_disk",
     ),
     Mutant(
         "a member with a full disk is asked again",
         mistakes.a_member_with_a_full_disk_is_asked_again,
-        ("OthersGoOn",),
+        ("OthersKeepServing",),
         bad="disk_fills",
     ),
     Mutant("a merge keeps the first copy", mistakes.merge_keeps_the_first, ("NoLostWrites",)),
@@ -128,29 +128,29 @@ TABLE: tuple[Mutant, ...] = (
             mistakes.commits_wait_for_the_whole_recovery,
         )
     ),
-    Mutant("a recovery never ends", mistakes.recovery_never_ends, ("ComesToRest",)),
+    Mutant("a recovery never ends", mistakes.recovery_never_ends, ("Converges",)),
     Mutant(
         "a client takes what is not its",
         mistakes.client_takes_what_is_not_its,
         ("OneDmaster", "NoLostWrites"),
     ),
     Mutant("a record's rsn stays as it moves", mistakes.rsn_stays, ("RsnRises",)),
-    Mutant("the end of a lease is ignored", mistakes.lease_is_ignored, ("MinorityStands",), _NETWORK),
+    Mutant("the end of a lease is ignored", mistakes.lease_is_ignored, ("MinorityStops",), _NETWORK),
     Mutant("a minority may lead", mistakes.minority_may_lead, ("MajorityOnly",), ("long_pause", "power")),
-    Mutant("everybody leads", mistakes.everybody_leads, ("OneLeader", "ComesToRest"), _NETWORK),
+    Mutant("everybody leads", mistakes.everybody_leads, ("OneLeader", "Converges"), _NETWORK),
     Mutant("a generation is used again", mistakes.generation_is_used_again, ("OneLeader",)),
     Mutant("the cluster lock is not taken", mistakes.lock_is_not_taken, ("LeaderHoldsLock",), _NETWORK, 2),
     Mutant(
-        "calls are forgotten in a recovery", mistakes.calls_are_forgotten, ("ClientsAnswered", "ComesToRest")
+        "calls are forgotten in a recovery", mistakes.calls_are_forgotten, ("ClientsAnswered", "Converges")
     ),
-    Mutant("a ban never ends", mistakes.ban_never_ends, ("ComesToRest",), ("disk_full",)),
+    Mutant("a ban never ends", mistakes.ban_never_ends, ("Converges",), ("disk_full",)),
     Mutant(
         "a failed commit is acknowledged",
         mistakes.failed_commit_is_acknowledged,
-        ("TransactionsLast",),
+        ("DurableTransactions",),
         first=3,
     ),
-    Mutant("a suspended node stays so", mistakes.suspended_for_ever, ("ComesToRest",), _NETWORK),
+    Mutant("a suspended node stays so", mistakes.suspended_for_ever, ("Converges",), _NETWORK),
     Mutant(
         "addresses outlive the lease",
         mistakes.addresses_outlive_the_lease,
@@ -175,7 +175,7 @@ TABLE: tuple[Mutant, ...] = (
     Mutant(
         "a refused address is offered again at once",
         mistakes.a_refused_address_is_offered_again_at_once,
-        ("ComesToRest",),
+        ("Converges",),
         ("revive",),
         2,
         addresses=6,
@@ -183,7 +183,7 @@ TABLE: tuple[Mutant, ...] = (
     Mutant(
         "addresses are never taken",
         mistakes.addresses_are_never_taken,
-        ("ComesToRest",),
+        ("Converges",),
         ("revive",),
         addresses=6,
     ),
@@ -201,7 +201,7 @@ TABLE: tuple[Mutant, ...] = (
             mistakes.unhealthy_nodes_keep_no_address,
         )
     ),
-    Mutant("strangers are believed", mistakes.strangers_are_believed, ("TrueGoodbyes",), ("forge", "revive")),
+    Mutant("strangers are believed", mistakes.strangers_are_believed, ("NoFalseExitReports",), ("forge", "revive")),
     Mutant("any caller is a node", mistakes.any_caller_is_a_node, _TWO_OWNERS, ("intrude", "revive")),
     Mutant("nobody is fenced", mistakes.nobody_is_fenced, ("FencedFirst",), _FREEZES, fencing=True),
     Mutant(
@@ -246,7 +246,7 @@ TABLE: tuple[Mutant, ...] = (
     Mutant(
         "a leader that was paused fences",
         mistakes.a_leader_that_was_paused_fences,
-        ("FewFenceNobody",),
+        ("FencingNeedsQuorum",),
         _FREEZES,
         fencing=True,
         first=30,
@@ -293,14 +293,14 @@ TABLE: tuple[Mutant, ...] = (
     Mutant(
         "all lose the disk, and each believes the others have it",
         mistakes.others_always_have_the_disk,
-        ("LostByAll",),
+        ("DiskOutageKeepsAddresses",),
         ("disk_gone",),
         disks=True,
     ),
     Mutant(
         "a lock is never doubted",
         mistakes.a_lock_is_never_doubted,
-        ("FewFenceNobody",),
+        ("FencingNeedsQuorum",),
         ("long_pause", "isolate", "lock_lost"),
         2,
         fencing=True,
@@ -316,7 +316,7 @@ TABLE: tuple[Mutant, ...] = (
         )
     ),
     Mutant(
-        "a node once refused stays so", mistakes.refused_for_ever, ("ComesToRest",), ("upgrade", "revive")
+        "a node once refused stays so", mistakes.refused_for_ever, ("Converges",), ("upgrade", "revive")
     ),
     Mutant(
         "a stopped node is not asked for its copies",
@@ -330,14 +330,14 @@ TABLE: tuple[Mutant, ...] = (
     Mutant(
         "another lock is as good",
         mistakes.another_lock_is_as_good,
-        ("ComesToRest",),
+        ("Converges",),
         ("recover",),
         odd_locks=True,
     ),
     Mutant(
         "a leader is always right",
         mistakes.a_leader_is_always_right,
-        ("ComesToRest",),
+        ("Converges",),
         ("recover",),
         odd_locks=True,
         first=8,
@@ -368,7 +368,7 @@ TABLE: tuple[Mutant, ...] = (
     Mutant(
         "who is left out stays out",
         mistakes.who_is_left_out_stays_out,
-        ("ComesToRest",),
+        ("Converges",),
         ("recover",),
         odd_locks=True,
     ),
@@ -403,9 +403,9 @@ TABLE: tuple[Mutant, ...] = (
         Mutant(patch.__name__.replace("_", " "), patch, checkers, faults, remote=1, first=first)
         for patch, checkers, faults, first in (
             (site_mistakes.remote_records_are_not_merged, ("NoLostWrites",), ("recover",), 1),
-            (site_mistakes.a_remote_lease_is_not_waited_for, ("MinorityStands",), ("reject_line",), 1),
+            (site_mistakes.a_remote_lease_is_not_waited_for, ("MinorityStops",), ("reject_line",), 1),
             (site_mistakes.commits_are_not_announced, ("FreshTransactions",), ("slow",), 4),
-            (site_mistakes.a_remote_client_is_answered_early, ("NeverOlder",), ("slow",), 1),
+            (site_mistakes.a_remote_client_is_answered_early, ("MonotonicReads",), ("slow",), 1),
             (site_mistakes.lost_calls_are_not_repeated, ("ClientsAnswered",), ("cut_line",), 1),
             (
                 site_mistakes.a_returning_node_keeps_its_packets,
@@ -413,10 +413,10 @@ TABLE: tuple[Mutant, ...] = (
                 ("cut_line",),
                 1,
             ),
-            (site_mistakes.a_returning_node_keeps_its_records, ("MinorityStands",), ("cut_line",), 1),
+            (site_mistakes.a_returning_node_keeps_its_records, ("MinorityStops",), ("cut_line",), 1),
             (
                 site_mistakes.a_new_leader_counts_shut_out_copies,
-                ("ShutOutForGood",),
+                ("LostChangesStayLost",),
                 ("return_to_election",),
                 1,
             ),

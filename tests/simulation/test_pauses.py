@@ -145,7 +145,7 @@ def test_leases_from_before_a_lower_tolerance_are_waited_for() -> None:
 
 def test_a_checker_notices_if_earlier_leases_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(State, "silence_s", State._set_silence_s)
-    with pytest.raises(AssertionError, match="MinorityStands"):
+    with pytest.raises(AssertionError, match="MinorityStops"):
         lower_tolerance_and_lose_a_node()
 
 

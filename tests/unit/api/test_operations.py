@@ -45,8 +45,8 @@ def test_many_callers_cost_the_daemon_one_question(daemon: Daemon, monkeypatch: 
 
 
 def test_an_event_ends_a_status_that_is_kept_for_many_callers(daemon, monkeypatch):
-    monkeypatch.setattr("ctdbpy.api.operations.POPULAR_CALLS", 0)
-    monkeypatch.setattr("ctdbpy.api.operations.POPULAR_S", float("inf"))
+    monkeypatch.setattr("ctdbpy.api.operations.HOT_STATUS_HITS", 0)
+    monkeypatch.setattr("ctdbpy.api.operations.HOT_STATUS_TTL_S", float("inf"))
     daemon.wait_log("own flags UNHEALTHY -> OK")
 
     async def main() -> None:

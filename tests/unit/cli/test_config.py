@@ -534,7 +534,7 @@ BROKEN: dict[str, tuple[dict[str, str], str, str]] = {
     "private and public": (
         {"public_addresses": "{own}/8 lo\n"},
         "{}/public_addresses:1: cannot use public address '{own}'",
-        "take it out",
+        "remove it from",
     ),
     "wrong prefix": ({"public_addresses": "192.0.2.1/33 lo\n"}, "{}/public_addresses:1: ", "from 0 to 32"),
     "unknown tunable": (

@@ -59,7 +59,7 @@ def test_every_answer_is_an_option(etc: Path, capsys: pytest.CaptureFixture[str]
         ("--threshold 0x40", "Invalid heartbeat dead threshold value"),
         ("--cluster my-store", "Invalid cluster name"),
         ("--cluster store --node beta", "not NAME=ADDRESS"),
-        ("--cluster store --node beta=fd00::1", "no IPv4 address"),
+        ("--cluster store --node beta=fd00::1", "not an IPv4 address"),
         ("--cluster none --node beta=10.0.0.1", "without a name"),
         ("--cluster store --node beta=10.0.0.1 --node beta=10.0.0.2", "same name"),
     ],
@@ -93,7 +93,7 @@ def test_mistakes_in_the_files_are_found(etc: Path) -> None:
     o2cb.settings_file().write_text(right)
     assert any("keepalive delay has to be shorter" in line for line in found)
     assert any(f"no node has the name of this host, '{HOST}'" in line for line in found)
-    assert any("node 1 (127.0.0.9) of this cluster is no node of OCFS2" in line for line in found)
+    assert any("node 1 (127.0.0.9) of this cluster is not an OCFS2 node" in line for line in found)
     main(["o2cb", "configure", "--node", f"{HOST}=192.0.2.1"])
     assert any("192.0.2.1, which this host does not have" in line for line in told())
 

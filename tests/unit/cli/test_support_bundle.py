@@ -186,8 +186,9 @@ def test_log_show_names_the_journal_if_the_daemon_writes_to_standard_error(run: 
 
 def test_a_question_that_hangs_or_crashes_does_not_cost_the_bundle(tmp_path: Path) -> None:
     code = (
-        "import signal, sys\nfrom ctdbpy.cli import ctdbctl, support_bundle as bundle\n"
-        "bundle._LIMIT_S, bundle._SYSTEM = 0.5, ()\n"
+        "import signal, sys\nfrom ctdbpy.cli import ctdbctl\n"
+        "from ctdbpy.cli.ctdbctl.support_bundle import command as bundle\n"
+        "bundle._TIMEOUT_S, bundle._SYSTEM_COMMANDS = 0.5, ()\n"
         "bundle.main = lambda words: signal.pause() if 'status' in words else 1 / 0\n"
         "sys.exit(ctdbctl.main())"
     )

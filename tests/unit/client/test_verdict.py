@@ -70,7 +70,7 @@ CAUSES = {
             "ERROR: no node serves: the recovery does not succeed: recoveries fail: "
             "SET_RECMODE on node 2: no space left"
         ),
-        "make room on that file system",
+        "free some space on that file system",
     ),
     "too few nodes have started": (
         sight(NodeFlag(0), GONE, GONE, leader=None, is_recovering=True),
@@ -107,7 +107,7 @@ CAUSES = {
             reasons=(said(0, "interface eth1 has no link", kind=TROUBLE),),
         ),
         f"WARNING: {ONE} is served by no node: interface eth1 of node 0 has no link",
-        "look at its cable and switch",
+        "check its cable and switch",
     ),
     "an interface does not exist": (
         sight(
@@ -164,12 +164,12 @@ CAUSES = {
             )
         ),
         "ERROR: no public address has a link; they stay where they are",
-        "look at the switch",
+        "check the switch",
     ),
     "a link flaps": (
         sight(reasons=(said(2, "its link broke 12 times", kind=TROUBLE),)),
         "WARNING: node 2: its link broke 12 times",
-        "look at the cable, card, switch port and duplex setting of its private network",
+        "check the cable, NIC, switch port and duplex setting of its private network",
     ),
     "one node is suspended": (
         sight(reasons=(said(2, "the cluster lock is lost: EIO", kind=SUSPENDED),)),

@@ -134,7 +134,7 @@ NODES = "nodes:\n- {number: 0, address: 127.0.0.1}\n- {number: 1, address: 127.0
 
 WRONG = {
     "not yaml": ("nodes: [\n", "cluster.yaml:1': ", "'[' or '{' is not closed"),
-    "a tab": ("nodes:\n\t- x\n", "cluster.yaml:2': there is a tab", "indent with blanks"),
+    "a tab": ("nodes:\n\t- x\n", "cluster.yaml:2': there is a tab", "indent with spaces"),
     "an alias": (
         f"{NODES}tunables: &x {{}}\nservices: *x\n",
         "cluster.yaml:5': an alias",
@@ -229,7 +229,7 @@ WRONG = {
     "private and public": (
         f"{NODES}addresses:\n- {{address: 127.0.0.2/8, interfaces: lo}}\n",
         "cluster.yaml:5: public address '127.0.0.2' is the private address of node 1",
-        "take one of them away",
+        "remove one of them",
     ),
     "unknown node": (
         f"{NODES}addresses:\n- {{address: 192.0.2.1/24, interfaces: lo, nodes: [0, 2]}}\n",
@@ -368,7 +368,7 @@ def test_any_text_is_a_cluster_or_a_mistake_with_a_line(text: str) -> None:
 
 
 def test_the_documented_example_is_a_cluster(tmp_path: Path) -> None:
-    document = Path(__file__).resolve().parents[3] / "docs" / "configuration.md"
+    document = Path(__file__).resolve().parents[4] / "docs" / "configuration.md"
     text = document.read_text().partition("```yaml\n")[2].partition("```")[0]
     configuration = configure(tmp_path, text, number=3)
     assert configuration.settings.leader_capability is False

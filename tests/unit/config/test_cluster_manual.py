@@ -9,7 +9,7 @@ from ctdbpy.config.manuals import cluster_manual
 from ctdbpy.config.manuals.cluster_manual import KEYS
 from ctdbpy.config.yaml import reader
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "man" / "cluster.yaml.5"
+PAGE = Path(__file__).resolve().parents[4] / "docs" / "man" / "cluster.yaml.5"
 
 
 def test_the_committed_page_is_current() -> None:

@@ -35,13 +35,13 @@ def test_byte_order_marks_and_line_ends_have_no_meaning(tmp_path: Path, data: by
     [
         (
             "- \u00a0address: 10.0.0.1",
-            "a non-breaking blank (U+00A0) before 'address'; put an ordinary blank",
+            "a non-breaking space (U+00A0) before 'address'; put an ordinary space",
         ),
-        ("address:\u00a010.0.0.1", "a non-breaking blank (U+00A0) before '10.0.0.1'"),
-        ("10.0.0.1\u200b", "a blank without width (U+200B) after '10.0.0.1'; remove it"),
+        ("address:\u00a010.0.0.1", "a non-breaking space (U+00A0) before '10.0.0.1'"),
+        ("10.0.0.1\u200b", "a zero-width space (U+200B) after '10.0.0.1'; remove it"),
         ("\ufeff[cluster]", "a byte-order mark (U+FEFF) before '[cluster]'; remove it"),
-        ("cluster\u2003lock = /lock", "an unusual blank (U+2003) before 'lock'"),
-        ("\u202eX=1", "a character without width (U+202E) before 'X'; remove it"),
+        ("cluster\u2003lock = /lock", "an unusual space (U+2003) before 'lock'"),
+        ("\u202eX=1", "a zero-width character (U+202E) before 'X'; remove it"),
     ],
 )
 def test_an_invisible_character_is_named(line: str, problem: str) -> None:

@@ -210,7 +210,7 @@ def test_differences_between_nodes_are_kept(tmp_path: Path) -> None:
     ("number", "changed", "reason"),
     [
         (1, {"nodes": "127.0.0.1\n"}, "the list of node 1 differs from the others"),
-        (1, {}, "cannot take over nodes 0, 1: the nodes files list 0, 2"),
+        (1, {}, "cannot import nodes 0, 1: the nodes files list 0, 2"),
         (2, {"ctdb.conf": "[cluster]\ncluster lock = /b\n"}, "make it the same on all nodes first"),
         (2, {"script.options": "CTDB_X=2\n"}, "script options are the same on all nodes"),
     ],
@@ -231,7 +231,7 @@ def test_nodes_of_different_clusters_are_refused(
         ("A=$B\n", "f:1: 'A=$B': only a shell can evaluate '$'"),
         ("\nA=`date`\n", "f:2: "),
         ('A="$(date)"\n', "only a shell can evaluate '$'"),
-        ("if true; then\n", "only lines NAME=VALUE can be taken over"),
+        ("if true; then\n", "only lines NAME=VALUE can be imported"),
         (". /etc/default/x\n", "only lines NAME=VALUE"),
         ("A=b c\n", "something follows the value"),
         ("A=b; C=d\n", "something follows the value"),

@@ -134,8 +134,8 @@ def test_only_the_listed_initiators_and_users_may_log_in(tmp_path: Path) -> None
         ("iqn.2026-11.com.example:mail", "[a]", "iscsi.yaml:2: 'name' is a list; write one word"),
         ("[iqn.2026-11.com.example:host]", "[any]", "iscsi.yaml:2: several initiators may share"),
         ("[iqn.2026-11.com.example:host]", "[192.0.2.0/24]", "write 'reservations: lost' if none"),
-        ("[iqn.2026-11.com.example:host]", "[host]", "iscsi.yaml:4: 'host' is no initiator; write its name"),
-        ("[iqn.2026-11.com.example:host]", "all", "iscsi.yaml:4: 'all' is no initiator; write its name"),
+        ("[iqn.2026-11.com.example:host]", "[host]", "iscsi.yaml:4: 'host' is not an initiator; write its name"),
+        ("[iqn.2026-11.com.example:host]", "all", "iscsi.yaml:4: 'all' is not an initiator; write its name"),
         (
             "  initiators: [iqn.2026-11.com.example:host]\n",
             "",
@@ -154,8 +154,8 @@ def test_only_the_listed_initiators_and_users_may_log_in(tmp_path: Path) -> None
         ),
         ("number: 1", "number: 0", "iscsi.yaml:6: '0' is not the number of a LUN; write one from 1 to 255"),
         ("- number: 1\n    ", "- ", "iscsi.yaml:6: the LUN has no number; write 'number: 1'"),
-        ("/cluster/mail", "mail", "iscsi.yaml:7: 'mail' cannot be used: tgtd takes whole paths"),
-        ("/cluster/mail", "/a,b", "iscsi.yaml:7: '/a,b' cannot be used: tgtd takes whole paths"),
+        ("/cluster/mail", "mail", "iscsi.yaml:7: 'mail' cannot be used: tgtd needs absolute paths"),
+        ("/cluster/mail", "/a,b", "iscsi.yaml:7: '/a,b' cannot be used: tgtd needs absolute paths"),
         ("/cluster/mail", "/a\n    read only: maybe", "iscsi.yaml:8: 'maybe' cannot be used for 'read only'"),
         ("/cluster/mail", "/a\n    serial: a=b", "iscsi.yaml:8: 'a=b' is not valid: serial is letters"),
         ("/cluster/mail", "/a\n    identifier: 12", "iscsi.yaml:8: '12' is not valid: identifier is 32 hex"),
@@ -194,7 +194,7 @@ def test_a_user_has_one_password_at_an_address(tmp_path: Path) -> None:
     assert sum("--op new --mode account" in line for line in told) == 1
     assert sum("--op bind --mode account" in line for line in told) == 2
     (tmp_path / "post").write_text("short")
-    assert "has no password of 12 to 16 letters" in wrong("targets:\n" + "".join(parts))
+    assert "has no password of 12 to 16 printable" in wrong("targets:\n" + "".join(parts))
 
 
 def test_a_password_file_may_come_from_windows(tmp_path: Path) -> None:

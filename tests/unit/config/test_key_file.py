@@ -78,12 +78,12 @@ def test_another_owner_is_refused_with_the_repair(path: Path) -> None:
     [
         (b"", "it has no key"),
         (TEXT.encode("utf-16"), "is UTF-16"),
-        (TEXT.replace(" ", "\u00a0").encode(), "a non-breaking blank"),
+        (TEXT.replace(" ", "\u00a0").encode(), "a non-breaking space"),
         (TEXT.encode()[:40], "copy the file from another node"),
         (b"\xff\xfe\x00" * 1000, "UTF-16"),
         (b"".join(b"%08x " % number + b"ab" * 32 + b"\n" for number in range(1, 5)), "it has 4 keys, and 3"),
     ],
-    ids=["empty", "UTF-16", "blank of a web page", "cut", "binary", "a fourth key"],
+    ids=["empty", "UTF-16", "space of a web page", "cut", "binary", "a fourth key"],
 )
 def test_a_damaged_file_is_refused_in_one_line(path: Path, data: bytes, reason: str) -> None:
     put(path, data)

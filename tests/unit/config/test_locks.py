@@ -41,7 +41,7 @@ def from_conf(tmp_path: Path, data: bytes) -> tuple[str | None, tuple[str, ...]]
 def test_none_means_no_lock(tmp_path: Path, text: str) -> None:
     found = from_yaml(tmp_path, text)
     assert (found.settings.lock, found.quorum) == (None, Quorum.NONE)
-    assert any("nothing keeps both sides of a split cluster from serving" in line for line in found.warnings)
+    assert any("nothing prevents split brain" in line for line in found.warnings)
     if '"' not in text:
         conf = f"[cluster]\nrecovery lock = /old\ncluster lock = {text}\n"
         assert from_conf(tmp_path, conf.encode())[0] is None, "and the old name does not count"
@@ -58,7 +58,7 @@ def test_none_means_no_lock(tmp_path: Path, text: str) -> None:
         ("'\"/cluster/lock\"'", 'the quote " would be part of the name'),
         ('"!"', "there is no program after the '!'"),
         ("", "'cluster lock' has no value"),
-        ("/cluster\u00a0/lock", "a non-breaking blank"),
+        ("/cluster\u00a0/lock", "a non-breaking space"),
     ],
 )
 def test_a_cluster_file_has_a_lock_or_a_mistake(tmp_path: Path, text: str, problem: str) -> None:

@@ -59,7 +59,7 @@ def test_all_mistakes_of_a_cluster_file_are_told_with_their_lines() -> None:
         o2cb.parse_clusters(text + "nodes:\n\tname = x\n\nnode:\n\tcluster = lost\n", "f")
     told = str(found.value).splitlines()
     assert [line.split(":")[1] for line in told] == ["20", "8", "17", "23"], told
-    assert "'fd00::2' is no IPv4 address" in told[2] and "cluster 'lost'" in told[3]
+    assert "'fd00::2' is not an IPv4 address" in told[2] and "cluster 'lost'" in told[3]
 
 
 def test_nodes_that_are_mixed_up_are_named() -> None:

@@ -48,7 +48,7 @@ def test_a_missing_file_means_no_addresses(tmp_path: Path) -> None:
     [
         ("10.1.1.1 eth0", "the prefix length is missing"),
         ("10.1.1.1/255.255.254.0 eth0", "'255.255.254.0' is a netmask; write 10.1.1.1/23"),
-        ("10.1.1.1/24;eth0", "a blank is missing after '10.1.1.1/24'"),
+        ("10.1.1.1/24;eth0", "a space is missing after '10.1.1.1/24'"),
         ("10.1.1.010/24 eth0", "a leading 0 may mean an octal number; write '10.1.1.10'"),
         ('"10.1.1.1/24" eth0', "write it without quotes"),
         ("10.1.1.1/33 eth0", "'33' is not a prefix length from 0 to 32"),

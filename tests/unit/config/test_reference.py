@@ -14,7 +14,7 @@ from ctdbpy.config.manuals.reference import DOCUMENTS, SECTIONS
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
-DOCS = Path(__file__).resolve().parents[3] / "docs"
+DOCS = Path(__file__).resolve().parents[4] / "docs"
 PLACES = {"settings.md": DOCS / "settings.md", "ctdbpy.conf.5": DOCS / "man" / "ctdbpy.conf.5"}
 
 

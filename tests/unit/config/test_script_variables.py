@@ -18,7 +18,7 @@ from ctdbpy.config.schema.script_variables import (
     why_unknown,
 )
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[4]
 #: Set by the daemon or by the scripts themselves, not by an administrator.
 OWN = {
     "CTDB_BASE",

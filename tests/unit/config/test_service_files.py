@@ -61,8 +61,8 @@ def test_options_in_valid_shell_syntax_are_accepted(paths: Paths, text: str) -> 
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ("CTDB_MONITOR_LOAD = 500", "the shell takes no blanks around '='; write CTDB_MONITOR_LOAD=500"),
-        ("CTDB_MONITOR_LOAD= 500", "the shell takes no blanks around '='; write CTDB_MONITOR_LOAD=500"),
+        ("CTDB_MONITOR_LOAD = 500", "the shell allows no spaces around '='; write CTDB_MONITOR_LOAD=500"),
+        ("CTDB_MONITOR_LOAD= 500", "the shell allows no spaces around '='; write CTDB_MONITOR_LOAD=500"),
         (
             "CTDB_MONITOR_FILESYSTEM_USAGE=/var:80 /:90",
             "something follows the value; put quotes around all of it",
@@ -124,7 +124,7 @@ def test_checks_of_nfs_are_checked(paths: Paths) -> None:
         "nfs-checks.d/20.nfs.check:2: 'unhealthy_after=soon' is not valid: it must be a whole number",
     ]
     (directory / "20.nfs.check").write_text('service_stop_cmd="stop\u00a0nfs"\n')
-    assert "it has a character that only looks like a blank" in mistakes(paths)[0]
+    assert "it has a character that only looks like a space" in mistakes(paths)[0]
     (directory / "20.nfs.check").rename(directory / "nfs.check")
     (only,) = remarks(paths)
     assert only == Remark(f"'{directory}/nfs.check' is not read: its name must be NN.SERVICE.check", False)

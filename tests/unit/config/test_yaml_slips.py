@@ -14,12 +14,12 @@ NODE = "nodes:\n  - number: 0\n    address: 10.0.0.1\n"
 @pytest.mark.parametrize(
     ("text", "line", "reason"),
     [
-        (f"{NODE}  \u2013 number: 1\n    address: 10.0.0.2\n", 4, "'\u2013' is not the sign for an entry"),
-        (f"{NODE}  -number: 1\n    address: 10.0.0.2\n", 4, "a blank is missing between '-' and 'number:'"),
-        (f"{NODE}  - number:1\n    address: 10.0.0.2\n", 4, "a blank is missing after 'number:'"),
-        (f"{NODE}  - number: 1\n    address:10.0.0.2\n", 5, "a blank is missing after 'address:'"),
+        (f"{NODE}  \u2013 number: 1\n    address: 10.0.0.2\n", 4, "'\u2013' does not begin a list item"),
+        (f"{NODE}  -number: 1\n    address: 10.0.0.2\n", 4, "a space is missing between '-' and 'number:'"),
+        (f"{NODE}  - number:1\n    address: 10.0.0.2\n", 4, "a space is missing after 'number:'"),
+        (f"{NODE}  - number: 1\n    address:10.0.0.2\n", 5, "a space is missing after 'address:'"),
         (f"{NODE}# \x85\n   - number: 1\n", 5, "its indentation differs from the lines that it belongs to"),
-        (f"{NODE}\tquorum: lock\n", 4, "there is a tab where only blanks are allowed"),
+        (f"{NODE}\tquorum: lock\n", 4, "there is a tab where only spaces are allowed"),
         (f"{NODE}settings\n  logging: {{}}\n", 4, "a ':' is missing"),
         (f"{NODE}cluster lock: /a b: c\n", 4, "a value that has ': ' in it needs quotes around it"),
         (f'{NODE}cluster lock: "/a\nquorum: lock\n', 4, "a quote is not closed"),
@@ -31,7 +31,7 @@ NODE = "nodes:\n  - number: 0\n    address: 10.0.0.1\n"
         (f"{NODE}  - {{number: 1\nquorum: lock\n", 4, "a '}' or a comma is missing"),
         (f"{NODE}addresses: [\n", 4, "a '[' or '{' is not closed"),
         (f"```yaml\n{NODE}```\n", 1, "the line belongs to the page that the text was copied from"),
-        (f"{NODE}---\n{NODE}", 4, "a second YAML text begins here"),
+        (f"{NODE}---\n{NODE}", 4, "a second YAML document begins here"),
         ("[cluster]\nquorum = lock\n", 2, "write names with values (NAME: VALUE)"),
     ],
 )

@@ -130,7 +130,7 @@ def test_an_address_is_added_and_announced_before_scripts_run() -> None:
     harness = alone()
     harness.effects.clear()
     assert take(harness).status == 0
-    assert order(harness.effects) == ["PutAddress", "AnnounceAddress", "TAKE_IP", "ReplyToClient", "takeip"]
+    assert order(harness.effects) == ["AddAddress", "AnnounceAddress", "TAKE_IP", "ReplyToClient", "takeip"]
     assert harness.host.carried == {ONE: (24, "eth0")}
     assert harness.events[0].args == ("eth0", ONE, "24")
     assert ips(harness)[ONE] == 0
@@ -160,7 +160,7 @@ def test_clients_get_their_answers_before_an_address_leaves() -> None:
     assert harness.ask(Control.TCP_CLIENT, connection.pack(), client_id=client).status == 0
     harness.effects.clear()
     assert release(harness).status == 0
-    steps = ["HoldAnswers", "StopAnnouncing", "RELEASE_IP", "PartFromClients", "RemoveAddress", "releaseip"]
+    steps = ["HoldReplies", "StopAnnouncing", "RELEASE_IP", "DrainConnections", "RemoveAddress", "releaseip"]
     assert order(harness.effects) == [*steps, "ReplyToClient"]
     (hold,) = of_kind(harness.effects, HoldAnswers)
     assert (hold.address, hold.ports) == (ONE, (445,))
@@ -197,7 +197,7 @@ def test_with_scripts_first_nothing_moves_before_they_have_run() -> None:
     harness = alone(scripts_first=True)
     harness.effects.clear()
     take(harness)
-    assert order(harness.effects) == ["takeip", "PutAddress", "AnnounceAddress", "TAKE_IP", "ReplyToClient"]
+    assert order(harness.effects) == ["takeip", "AddAddress", "AnnounceAddress", "TAKE_IP", "ReplyToClient"]
     harness.effects.clear()
     release(harness)
     steps = ["StopAnnouncing", "RELEASE_IP", "releaseip", "RemoveAddress", "ReplyToClient"]
@@ -246,7 +246,7 @@ def test_a_node_reports_another_machine_with_its_address() -> None:
     take(harness)
     harness.give(RivalSeen(ONE, "02:00:00:00:00:07"))
     (trouble,) = harness.node.state.history.troubles
-    assert trouble.text.startswith(f"another machine, with network card 02:00:00:00:00:07, has {ONE} too")
+    assert trouble.text.startswith(f"another machine, with MAC address 02:00:00:00:00:07, has {ONE} too")
     harness.give(RivalSeen(ONE, ""))
     assert harness.node.state.history.troubles == ()
 

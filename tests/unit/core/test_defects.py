@@ -59,7 +59,7 @@ def test_a_control_is_refused_if_its_handler_raises_and_the_node_continues(
 ) -> None:
     table[Control.PING] = raising()
     reply = harness.ask(Control.PING)
-    assert reply.status == -1 and "defect in node 0" in reply.error
+    assert reply.status == -1 and "internal error in node 0" in reply.error
     (defect,) = of_kind(harness.effects, Defect)
     assert isinstance(defect.error, LookupError)
     assert defect.what == f"client 4711 sent control {int(Control.PING)}"

@@ -545,7 +545,7 @@ def test_an_administrator_may_confirm_that_a_node_is_off() -> None:
     assert confirm(0) == 0
     cluster.advance(1)
     agree(cluster, 1, 2)
-    assert logged(cluster, 2, "node 0 is taken for fenced: asked for by")
+    assert logged(cluster, 2, "node 0 is considered fenced: asked for by")
     assert confirm(0) == -1, "nothing waits for it any more"
     assert not cluster.nodes[2].node.state.own.flags & NodeFlag.BANNED
 

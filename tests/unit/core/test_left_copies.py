@@ -93,7 +93,7 @@ def test_a_stopped_node_that_does_not_send_its_copy_delays_the_others_only_brief
     cluster.advance(2)
     agree(cluster, 1, 2)
     lines = [line.text for line in of_kind(cluster.nodes[2].effects, Log)]
-    assert any("what node 0 changed last in database" in line and "may be lost" in line for line in lines)
+    assert any("the last changes of node 0 to database" in line and "may be lost" in line for line in lines)
 
 
 def test_a_persistent_database_is_never_left() -> None:

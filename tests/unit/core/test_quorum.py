@@ -66,7 +66,7 @@ def test_a_minority_is_suspended_and_comes_back() -> None:
     cluster.link(0, 2)
     cluster.advance(5)
     agree(cluster, 0, 1, 2)
-    assert logged(cluster, 0, "serves again")
+    assert logged(cluster, 0, "resumed service")
 
 
 def test_a_node_that_is_cut_off_at_the_end_of_its_first_recovery_does_not_trust_its_copies() -> None:
@@ -322,7 +322,7 @@ def test_the_node_that_served_without_a_break_has_the_current_copies_even_with_w
     cluster.link(0, 1)
     cluster.advance(3)
     agree(cluster, 0, 1)
-    assert logged(cluster, 1, "node 0 brings stale copies")
+    assert logged(cluster, 1, "node 0 has stale copies")
     for pnn in range(2):
         assert stored(cluster, pnn, VOLATILE)[b"k"].endswith(b"served")
 

@@ -88,7 +88,7 @@ def test_copies_of_an_earlier_generation_do_not_count() -> None:
         assert values(cluster, pnn) == {b"a": b"right"}
     told = [each for each in cluster.nodes[LEADER].effects if isinstance(each, Log) and "stale" in each.text]
     assert [each.level for each in told] == [LogLevel.NOTICE]
-    assert told[0].text.startswith("node 1 brings stale copies")
+    assert told[0].text.startswith("node 1 has stale copies")
 
 
 def test_an_invalid_copy_counts_only_if_all_are_invalid() -> None:

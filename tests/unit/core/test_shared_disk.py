@@ -47,7 +47,7 @@ def test_if_all_have_lost_the_disk_none_gives_up() -> None:
             cluster.give(pnn, DiskChanged(state, "the disk does not answer"))
         cluster.advance(20)
     assert not unhealthy(cluster)
-    assert logged(cluster, 1, "no other node reaches it, so all go on")
+    assert logged(cluster, 1, "no other node reaches it, so all keep serving")
     # One has it again: now the others cannot serve as well as that one.
     cluster.give(2, DiskChanged(DiskState.WORKS))
     cluster.advance(2)

@@ -83,11 +83,11 @@ def action(**changes):
 
 #: What comes before a wanted recovery, the most urgent first: a change of the view, and its action.
 RULES = {
-    "held back": ({"held_back": ((1, 30),)}, HoldBack(((1, 30),))),
+    "held back": ({"flapping": ((1, 30),)}, HoldBack(((1, 30),))),
     "members changed": ({"active": frozenset({0})}, Wait(0.0)),
     "missing link": ({"mesh_wait_s": 0.7}, Wait(0.7)),
     "returning link": ({"relink_wait_s": 0.4}, Wait(0.4)),
-    "unshown lock": ({"lock_is_unshown": True}, Wait(POLL_S)),
+    "unshown lock": ({"lock_is_unverified": True}, Wait(POLL_S)),
     "remote nodes serve": ({"remotes_are_stopped": False}, StopRemoteNodes("because")),
     "remote lease": ({"remote_lease_s": 3.0}, Wait(3.0)),
     "lost node": ({"unfenced": (2,)}, FenceNodes((2,))),
@@ -119,18 +119,18 @@ def test_most_rules_apply_only_if_a_recovery_is_needed(rule):
     ("changes", "expected"),
     [
         ({}, Idle()),
-        ({"wanted": "own", "remote_reason": "remote", "agreement_reason": "quorum"}, Recover("own", (0, 1))),
-        ({"remote_reason": "remote", "agreement_reason": "quorum"}, Recover("remote", (0, 1))),
-        ({"agreement_reason": "quorum"}, Recover("quorum", (0, 1))),
-        ({"wanted": "own", "reclaim_reason": "remote"}, Recover("own", (0, 1))),
-        ({"wanted": "own", "mesh_wait_s": 0.2, "relink_wait_s": 0.4}, Wait(0.4)),
-        ({"nodes": (view(0), view(1, generation=8)), "may_compare": False}, Idle()),
+        ({"requested_reason": "own", "remote_reason": "remote", "quorum_reason": "quorum"}, Recover("own", (0, 1))),
+        ({"remote_reason": "remote", "quorum_reason": "quorum"}, Recover("remote", (0, 1))),
+        ({"quorum_reason": "quorum"}, Recover("quorum", (0, 1))),
+        ({"requested_reason": "own", "reclaim_reason": "remote"}, Recover("own", (0, 1))),
+        ({"requested_reason": "own", "mesh_wait_s": 0.2, "relink_wait_s": 0.4}, Wait(0.4)),
+        ({"nodes": (view(0), view(1, generation=8)), "recoveries_enabled": False}, Idle()),
         (
             {"nodes": (view(0), view(1, recmode=RecoveryMode.ACTIVE)), "members": frozenset({0})},
             Recover("node 1 joins", (0, 1)),
         ),
         (
-            {"nodes": (view(0), view(1, flags=NodeFlag.BANNED)), "active": frozenset({0}), "wanted": "own"},
+            {"nodes": (view(0), view(1, flags=NodeFlag.BANNED)), "active": frozenset({0}), "requested_reason": "own"},
             Recover("own", (0,)),
         ),
     ],

@@ -356,7 +356,7 @@ def test_the_notify_script_is_called_with_one_word(tmp_path: Path) -> None:
         place.runner.notify("unhealthy")
         await place.until(lambda: place.trouble != [])
         assert "'notify.sh'" in place.trouble[0]
-        assert "when told 'unhealthy'" in place.trouble[0]
+        assert "for notification 'unhealthy'" in place.trouble[0]
 
     at(tmp_path, body)
 

@@ -149,7 +149,7 @@ def hear_each_other(nodes: list[Daemon]) -> None:
     """Wait until two nodes see each other by link and by heartbeat."""
     wait_until(lambda: all(sees(node, 2) for node in nodes), "both see both")
     for node in nodes:
-        node.wait_log(f"node {1 - node.pnn} is live: its heartbeats come")
+        node.wait_log(f"node {1 - node.pnn} is live: its heartbeats arrive")
 
 
 def test_a_port_that_another_program_has_is_named(make: Cluster) -> None:
@@ -159,7 +159,7 @@ def test_a_port_that_another_program_has_is_named(make: Cluster) -> None:
         taken.bind((address, daemon.port))
         status, words = daemon.refusal()
     assert status == 1
-    assert f"cannot hear heartbeats on UDP '{address}' port {daemon.port}: Address already in use" in words
+    assert f"cannot receive heartbeats on UDP '{address}' port {daemon.port}: Address already in use" in words
 
 
 def test_a_node_links_only_when_its_guard_runs(pair: list[Daemon]) -> None:
@@ -201,7 +201,7 @@ def test_a_daemon_that_ends_leaves_no_guard_and_its_peer_is_told(pair: list[Daem
     guard = guard_of(second)
     # The guard's message is the first sign of the end. Nothing else makes the peer look.
     os.kill(second.pid, signal.SIGKILL)
-    first.wait_log("node 1 is gone: its guard says that its daemon has ended")
+    first.wait_log("node 1 is gone: its guard reports that its daemon has exited")
     wait_until(lambda: not is_alive(guard), "the guard has ended")
     second.wait()
     second.start()

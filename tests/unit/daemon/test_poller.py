@@ -184,7 +184,7 @@ def test_packets_that_a_node_sent_before_it_disconnected_are_handled(hearer: Hea
     hearer.poller.wait(0.0)
     closed = [upcall for upcall in hearer.engine.take_upcalls() if upcall[0] == LINK_CLOSED]
     # A secure link that ends without a farewell may lack its last packets.
-    expected = b"broke off (daemon killed?)" if hearer.tls else b"closed by the other side"
+    expected = b"unexpected EOF (daemon killed?)" if hearer.tls else b"closed by the other side"
     assert [reason for _, _, _, reason in closed] == [expected]
 
 
@@ -201,7 +201,7 @@ def test_a_secure_link_ends_at_the_first_byte_that_was_changed_on_the_way() -> N
     hearer.link.sendall(hearer.tls.seal(message(b"first")) + sealed)
     assert hearer.heard() == []
     hearer.poller.wait(0.0)
-    assert reasons(hearer.engine) == [b"its bytes are not genuine"]
+    assert reasons(hearer.engine) == [b"TLS record failed authentication"]
     hearer.close()
 
 
@@ -217,7 +217,7 @@ def test_a_secure_link_that_breaks_off_is_not_taken_for_closed() -> None:
             hearer.poller.wait(0.1)
         endings += ended
         hearer.close()
-    assert endings == [b"broke off (daemon killed?)", b"closed by the other side"]
+    assert endings == [b"unexpected EOF (daemon killed?)", b"closed by the other side"]
 
 
 class Sender:
@@ -281,7 +281,7 @@ def test_a_finished_link_sends_all_first_and_the_next_one_goes_on(sender: Sender
     while not sender.has_ended:
         sender.read()
     assert sender.packets() == sent[:20]
-    assert reasons(sender.engine) == [b"another connection goes on"]
+    assert reasons(sender.engine) == [b"replaced by a new connection"]
     with other:
         rest = b""
         while len(rest) < 10 * len(message(sent[0])):

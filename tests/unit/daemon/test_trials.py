@@ -34,7 +34,7 @@ def test_a_change_stays_only_if_it_is_confirmed(make: Cluster) -> None:
             return any("rolled back: it was not confirmed" in each.text for each in troubles(connection))
 
         change(1)
-        assert "another change is on trial" in take(TrialStep.BEGIN, 2)
+        assert "another change awaits confirmation" in take(TrialStep.BEGIN, 2)
         assert not take(TrialStep.EXTEND, 1, 0)
         wait_until(is_reported, "the change is rolled back")
         assert (path.read_text(), connection.ask(Control.GET_TUNABLE, "MonitorInterval")) == (before, 15)

@@ -55,7 +55,7 @@ def test_a_device_that_accepts_the_order_and_does_nothing_is_noticed(
     (box.directory / "lies").touch()
     answer = start(device).ask(Deed.OFF, limit_s=EXPIRING_S)
     assert answer.state == ""
-    assert answer.error == "it accepts the order, but the host does not go off"
+    assert answer.error == "it accepts the command, but the host does not go off"
     assert box.told
 
 
@@ -128,7 +128,7 @@ def test_an_order_that_is_given_up_is_answered_at_once(start: Start, box: Box, d
     (box.directory / "lies").touch()
     fencer = start(device)
     fencer.send(Stop(fencer.order(Deed.OFF)))
-    assert fencer.answer().error == "it was given up"
+    assert fencer.answer().error == "it was cancelled"
 
 
 def test_a_question_gives_way_to_fencing(start: Start, box: Box, device: Device) -> None:

@@ -263,7 +263,7 @@ def test_an_invalid_order_ends_the_guard(stand: Stand) -> None:
     stand.order(struct.pack("<II", 4, 77))
     assert stand.process.wait(LIMIT_S) != 0
     assert stand.process.stderr is not None
-    assert b"cannot understand the daemon's orders" in stand.process.stderr.read()
+    assert b"cannot decode the daemon's commands" in stand.process.stderr.read()
 
 
 def test_heartbeats_from_an_unknown_address_are_ignored(stand: Stand) -> None:

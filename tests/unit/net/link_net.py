@@ -89,7 +89,7 @@ class Node:
             on_down=lambda pnn, reason: self._note(f"down {pnn}: {reason}"),
             on_states=self._seen,
             close=self._close,
-            finish=lambda link_id: self._close(link_id, "another connection goes on"),
+            finish=lambda link_id: self._close(link_id, "replaced by a new connection"),
             tell_keys=lambda pnn, data: self.send(pnn, message(self.pnn, SRVID_LINK_KEYS, data)),
             probe=self._probe,
             unanswered=lambda link_id: self.unanswered or unanswered(self.sockets[link_id][0].fileno()),

@@ -211,7 +211,7 @@ def test_a_node_without_a_guard_confirms_by_its_link() -> None:
     net.run(3 * S)
     assert net.holds(0) and net.holds(1)
     assert net.sights(0, 1) == ["unknown"]
-    assert "keepalives alone" in str(net.events[0][-1])
+    assert "only keepalives" in str(net.events[0][-1])
     net.link(0, 1, False)
     net.run(MS)
     assert not net.holds(0)

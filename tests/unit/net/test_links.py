@@ -216,7 +216,7 @@ def test_a_connection_with_packets_of_another_node_is_refused() -> None:
         before = list(first.happened)
         await ends(await call(network, 1, 0, keepalive(2)))
         assert first.happened == before
-        assert any("it speaks as node 2" in line for line in first.logged)
+        assert any("it claims to be node 2" in line for line in first.logged)
 
     network.run(scenario)
 

@@ -77,7 +77,7 @@ def test_a_link_with_openssl_at_the_other_end_carries_packets_both_ways() -> Non
     ("identity", "secret", "why"),
     [
         (f"{KEY.id} 1 0", bytes(32), "has another secret"),
-        (f"{KEY.id} 0 1", KEY.derive(LINK), "other numbers of nodes"),
+        (f"{KEY.id} 0 1", KEY.derive(LINK), "different node numbers"),
         ("0b0b0b0b 1 0", KEY.derive(LINK), "a cluster key that this node does not have"),
         ("Client_identity", KEY.derive(LINK), "a cluster key that this node does not have"),
     ],

@@ -186,8 +186,8 @@ def test_a_thousand_half_handshakes_are_one_line_and_change_nothing() -> None:
     [
         ([(NEW.id, NEW.derive(LINK))], (1, 0), "that this node does not have"),
         ([(KEY.id, bytes(32))], (1, 0), "has another secret"),
-        ([(KEY.id, KEY.derive(LINK))], (2, 0), "other numbers of nodes"),
-        ([(KEY.id, KEY.derive(LINK))], (1, 2), "other numbers of nodes"),
+        ([(KEY.id, KEY.derive(LINK))], (2, 0), "different node numbers"),
+        ([(KEY.id, KEY.derive(LINK))], (1, 2), "different node numbers"),
     ],
 )
 def test_a_stranger_with_another_key_or_number_is_one_line_that_says_why(

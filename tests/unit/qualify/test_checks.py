@@ -56,7 +56,7 @@ def test_losses_and_late_answers_are_named() -> None:
 def test_jitter_and_a_small_loss_are_told_of_a_network_that_passes() -> None:
     probes = {(0, 1): trips(*[1.0, 3.0] * 99, sent=200), (1, 0): trips(*[1.0] * 200, sent=200)}
     found = network.judge_links(probes, {(0, 1): 199, (1, 0): 200})
-    assert found.text == "round trips of 2.00 ms, jitter 2.00 ms, up to 0.5 % lost"
+    assert found.text == "RTT 2.00 ms, jitter 2.00 ms, up to 0.5 % lost"
     assert found.pairs["jitter, ms"] == {"0-1": 2.0, "1-0": 0.0}
 
 
@@ -157,7 +157,7 @@ def test_a_remedy_belongs_to_a_file_system_and_a_test() -> None:
 
 
 def test_the_manual_has_every_test() -> None:
-    manual = (Path(__file__).parents[3] / "docs/qualification.md").read_text(encoding="utf-8")
+    manual = (Path(__file__).parents[4] / "docs/qualification.md").read_text(encoding="utf-8")
     for test in table.TESTS:
         mark = "" if test.is_needed else " *"
         assert f"| `{test.name}`{mark} | {test.title} | {test.protects} |" in manual, test.name

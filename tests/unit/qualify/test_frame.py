@@ -75,7 +75,7 @@ def test_a_deed_without_an_end_is_reported_and_ended(crew: Crew, place: Path) ->
     (place / "file").write_text("x")
     first, second = (crew.hand(node) for node in crew.nodes)
     first.ask("lock", file=str(place / "file"))
-    with pytest.raises(Hung, match=r"node 1: 'lock' has no end after 0 s"):
+    with pytest.raises(Hung, match=r"node 1: 'lock' has not finished after 0 s"):
         second.ask("lock", file=str(place / "file"), limit_s=60, within_s=0.2)
     assert crew.dismiss() == []
     assert crew.hand(crew.nodes[0]).ask("try_lock", file=str(place / "file"))

@@ -39,7 +39,7 @@ def test_a_missing_command_is_reported() -> None:
 
 
 def test_a_command_that_hangs_is_ended() -> None:
-    with pytest.raises(ServiceError, match=r"^cannot wait for 'sleep 600': no end within 0.1 s$"):
+    with pytest.raises(ServiceError, match=r"^cannot wait for 'sleep 600': timed out after 0.1 s$"):
         commands.run(["sleep", "600"], timeout_s=0.1)
 
 

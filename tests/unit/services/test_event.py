@@ -80,7 +80,7 @@ def test_an_error_of_the_system_is_reported_in_one_line(
     monkeypatch.setitem(SERVICES, "stub", "stub_service")
     monkeypatch.setitem(sys.modules, "stub_service", module)
     assert main(["stub", "monitor"]) == 1
-    said = "cannot do what 'monitor' asks of 'stub': [Errno 28] No space left on device: '/var/x'\n"
+    said = "cannot handle event 'monitor' for 'stub': [Errno 28] No space left on device: '/var/x'\n"
     assert capsys.readouterr().out == said
 
 

@@ -121,7 +121,7 @@ def test_repeated_failures_cause_a_warning_and_then_a_failure(stand: Stand) -> N
         Ended(1, "ERROR: nfs /a: failed 4 times in a row\n"),
     ]
     heal = f"{begin} failcount_reset 'nfs /a'"
-    assert [stand.shell(heal).said for _ in range(2)] == ["NOTICE: nfs /a: it is well again\n", ""]
+    assert [stand.shell(heal).said for _ in range(2)] == ["NOTICE: nfs /a: no longer failing\n", ""]
     assert stand.shell(fail) == Ended(0, "on\n")
     assert stand.shell(f"{begin} failcount_init 'nfs /a'; {heal}").said == ""
 

@@ -187,7 +187,7 @@ def test_a_tgtd_that_ends_is_started_again(iscsi: Iscsi) -> None:
     os.kill(first, signal.SIGKILL)
     wait_until("there is another", lambda: iscsi.tgtd not in (0, first) and iscsi.phase() == "serving")
     said = (iscsi.state / "log").read_text()
-    assert f"cannot serve '{ADDRESS}' without a break: its tgtd ended" in said
+    assert f"cannot serve '{ADDRESS}' without interruption: its tgtd exited" in said
 
 
 def test_a_released_address_has_no_tgtd_until_it_is_taken_again(iscsi: Iscsi) -> None:
@@ -212,7 +212,7 @@ def test_a_release_works_without_a_paused_keeper(iscsi: Iscsi) -> None:
     os.kill(iscsi.keeper, signal.SIGSTOP)
     done = iscsi.run("releaseip", "lo", ADDRESS, "8")
     assert done.status == 0
-    assert done.said.startswith("cannot ask the keeper of iSCSI: no answer to 'release 127.0.0.1' within")
+    assert done.said.startswith("cannot ask the iSCSI supervisor: no answer to 'release 127.0.0.1' within")
     assert (iscsi.keeper, iscsi.tgtd, supervisor_client.holder(iscsi.disk)) == (0, 0, 0)
 
 
@@ -221,10 +221,10 @@ def test_monitor_ends_a_paused_keeper_and_its_tgtds(iscsi: Iscsi) -> None:
     keeper, tgtd = iscsi.keeper, iscsi.tgtd
     os.kill(keeper, signal.SIGSTOP)
     done = iscsi.run("monitor", CTDB_ISCSI_TIMEOUT="1")
-    assert done == Ended(1, "cannot ask the keeper of iSCSI: no answer to 'status' within 1 s\n")
+    assert done == Ended(1, "cannot ask the iSCSI supervisor: no answer to 'status' within 1 s\n")
     wait_until("both are gone", lambda: iscsi.keeper == 0 and not _runs(tgtd))
     done = iscsi.run("monitor")
-    assert "the keeper of iSCSI had ended, and was started again" in done.said
+    assert "the iSCSI supervisor had exited, and was restarted" in done.said
     assert iscsi.keeper not in (0, keeper)
 
 
@@ -245,10 +245,10 @@ def test_when_the_daemon_ends_the_keeper_and_all_tgtds_end(iscsi: Iscsi) -> None
     tgtd = iscsi.tgtd
     iscsi.hang_up()
     wait_until("nothing is left", lambda: iscsi.keeper == 0 and not _runs(tgtd))
-    assert "the daemon has closed the connection: all tgtds are ended" in (iscsi.state / "log").read_text()
+    assert "the daemon has closed the connection: stopping all tgtds" in (iscsi.state / "log").read_text()
     done = iscsi.run("startup")
     assert done.status == 1
-    assert done.said.startswith("cannot start the keeper of iSCSI: it ended at once;")
+    assert done.said.startswith("cannot start the iSCSI supervisor: it exited at once;")
     assert "cannot connect to the daemon at" in done.said
 
 
@@ -494,7 +494,7 @@ def test_a_tgtd_that_ends_at_once_is_reported(iscsi: Iscsi) -> None:
     iscsi.stand.program("tgtd", "echo 'no memory'; exit 1")
     assert iscsi.run("startup").status == 0
     wait_until("it fails", iscsi.fails_again)
-    assert "it ended at once; it said 'no memory'" in iscsi.run("monitor").said
+    assert "it exited at once; it said 'no memory'" in iscsi.run("monitor").said
 
 
 @pytest.mark.parametrize(

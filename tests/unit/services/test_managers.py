@@ -137,7 +137,7 @@ def test_a_server_that_does_not_listen_is_reported(stub: Stub, monkeypatch: pyte
 
 
 def test_a_server_that_ends_at_once_is_reported(stub: Stub) -> None:
-    with pytest.raises(ServiceError, match=f"^cannot start '{stub.daemon.process}': it ended at once"):
+    with pytest.raises(ServiceError, match=f"^cannot start '{stub.daemon.process}': it exited at once"):
         service_control.start(event(), replace(stub.daemon, command=("true",), listens=True))
 
 

@@ -27,7 +27,7 @@ class Node:
         self.records = MagicMock(holders=lambda: [Holder("192.0.2.9", "", 1)])
         self.records.__enter__.return_value = self.records
         self.sentinels = Sentinels(self.event, lambda role: on_mounts([str(directory)], role))
-        self.reclaims = Reclaims(self.event, MagicMock(life=str), self.sentinels, 360)
+        self.reclaims = Reclaims(self.event, MagicMock(incarnation=str), self.sentinels, 360)
         requests.want(self.event, {LOCK_NODE: 2})
 
     def tells_at(self, *times_s: float) -> list[bool]:

@@ -16,7 +16,7 @@ def test_clients_without_end_do_not_fill_every_nodes_disk(monkeypatch: pytest.Mo
     monkeypatch.setattr(Records, "holders", lambda _self: recorded)
     monkeypatch.setattr(
         Records,
-        "noted",
+        "recorded_epoch",
         lambda _self, holder: next((each.epoch for each in recorded if each == holder), None),
     )
     records = object.__new__(Records)

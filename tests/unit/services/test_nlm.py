@@ -270,7 +270,7 @@ def test_a_connection_that_was_tracked_from_its_answer_is_forgotten_too():
     track = "conntrack -I -p tcp -s 192.0.2.1 -d 192.0.2.2 -t 99 --state ESTABLISHED"
     script = f"""
         {track} --sport 874 --dport 599; {track} --sport 599 --dport 875; {track} --sport 876 --dport 2049
-        {sys.executable} -c 'from ctdbpy.services.nfs.locking.nlm_forwarding import *; forget_connections([599])'
+        {sys.executable} -c 'from ctdbpy.services.nfs.locking.nlm_forwarding import *; flush_conntrack([599])'
         conntrack -L
     """
     left = subprocess.check_output(["unshare", "--net", "sh", "-ec", script], text=True, timeout=60)

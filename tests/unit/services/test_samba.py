@@ -318,9 +318,9 @@ def test_only_local_directories_are_checked() -> None:
 @pytest.mark.parametrize(
     ("option", "value", "rule"),
     [
-        ("CTDB_SAMBA_CHECK_PORTS", "smb", "it must be TCP ports, divided by blanks"),
-        ("CTDB_SAMBA_CHECK_PORTS", "445,139", "it must be TCP ports, divided by blanks"),
-        ("CTDB_SAMBA_CHECK_PORTS", "70000", "it must be TCP ports, divided by blanks"),
+        ("CTDB_SAMBA_CHECK_PORTS", "smb", "it must be TCP ports, separated by spaces"),
+        ("CTDB_SAMBA_CHECK_PORTS", "445,139", "it must be TCP ports, separated by spaces"),
+        ("CTDB_SAMBA_CHECK_PORTS", "70000", "it must be TCP ports, separated by spaces"),
         ("CTDB_SAMBA_CHECK_TIMEOUT", "0", "it must be from 1"),
     ],
 )

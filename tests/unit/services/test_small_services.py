@@ -65,7 +65,7 @@ def test_a_silent_host_causes_a_warning_or_makes_unhealthy(stand: Stand) -> None
     assert second == Ended(1, "ERROR: ping of gateway: failed 2 times in a row\n100% packet loss\n")
     stand.program("ping", "")
     assert stand.run("15.network", "monitor", CTDB_MONITOR_HOSTS="ping:gateway:1:2") == Ended(
-        0, "NOTICE: ping of gateway: it is well again\n"
+        0, "NOTICE: ping of gateway: no longer failing\n"
     )
 
 
@@ -157,7 +157,7 @@ def test_a_vsftpd_that_does_not_listen_twice_makes_unhealthy(stand: Stand) -> No
     assert stand.run("40.vsftpd", "monitor") == Ended(0, f"WARNING: vsftpd: failed 1 times in a row\n{deaf}")
     assert stand.run("40.vsftpd", "monitor") == Ended(1, f"ERROR: vsftpd: failed 2 times in a row\n{deaf}")
     stand.program("ctdb", LISTENS)
-    assert stand.run("40.vsftpd", "monitor") == Ended(0, "NOTICE: vsftpd: it is well again\n")
+    assert stand.run("40.vsftpd", "monitor") == Ended(0, "NOTICE: vsftpd: no longer failing\n")
     assert stand.run("40.vsftpd", "monitor") == Ended(0, "")
     stand.program("ctdb", DEAF)
     given = {"CTDB_VSFTPD_MONITOR_THRESHOLDS": "2:3"}

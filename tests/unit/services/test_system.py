@@ -51,7 +51,7 @@ def test_without_options_databases_and_memory_are_checked(stand: Stand) -> None:
         (FILE_SYSTEMS, "{directory}::0", "file system '{directory}' is at"),
         (FILE_SYSTEMS, "{directory}:0:0", "file system '{directory}' is at"),
         (MEMORY, ":0", "memory is at"),
-        (LOAD, ":0", "the load per processor (5 minutes) is at"),
+        (LOAD, ":0", "the load per CPU (5 minutes) is at"),
     ],
 )
 def test_a_value_above_its_limit_makes_unhealthy(stand: Stand, option: str, value: str, what: str) -> None:

@@ -269,7 +269,7 @@ def test_a_malformed_buffer_stores_nothing(position: int, replacement: bytes, cu
     [
         (b"", "0 bytes, 8 needed"),
         (buffer(db_id=9), "it is of database 0x00000009"),
-        (struct.pack("=II", DB_ID, 0xFFFFFFFF), "record 0 of 4294967295 begins behind its end"),
+        (struct.pack("=II", DB_ID, 0xFFFFFFFF), "record 0 of 4294967295 begins past its end"),
         (struct.pack("=IIIIII", DB_ID, 1, 16, 0, 0xFFFFFFFF, 0xFFFFFFFF), "a length that does not fit"),
         (struct.pack("=IIIIII", DB_ID, 1, 40, 0, 0, 24), "a length that does not fit"),
         (RecBuffer(DB_ID, (RecData(0, b"key", b"x" * 23),)).pack(), "has no record header"),

@@ -380,7 +380,7 @@ def test_a_node_sends_packets_only_in_its_own_name_except_for_forwarded_calls() 
     engine.feed_link(IN, ReqMessage(GENERATION, 0, 2, 0, 1, b"in the name of node 2").encode())
     engine.run(0.1)
     ((_, number, pnn, why),) = [each for each in engine.take_upcalls() if each[0] == upcalls.LINK_CLOSED]
-    assert (number, pnn) == (IN, 1) and b"it speaks as another node" in why
+    assert (number, pnn) == (IN, 1) and b"it claims to be another node" in why
 
 
 def test_an_answer_for_another_record_does_not_end_a_call() -> None:

@@ -134,7 +134,7 @@ def pack(message: Message) -> bytes:
     """A message as a line."""
     data = asdict(message)
     if isinstance(message, Order):
-        data["deed"] = message.deed.value
+        data["action"] = message.deed.value
     return json.dumps([type(message).__name__, data]).encode() + b"\n"
 
 
@@ -148,7 +148,7 @@ def take(received: bytearray) -> Iterator[Message]:
 
 def _message(kind: str, data: dict[str, Any]) -> Message:
     if kind == Order.__name__:
-        data["deed"] = Deed(data["deed"])
+        data["action"] = Deed(data["action"])
     elif kind == Hello.__name__:
         data["devices"] = tuple(
             Device(kind, target, tuple(map(tuple, options)), tuple(map(tuple, secrets)))

@@ -153,7 +153,7 @@ def test_an_order_is_carried_out_once_and_shown(daemon: Daemon) -> None:
 
 
 WRONG = [
-    ({}, 400, "an order needs an id"),
+    ({}, 400, "a request needs an id"),
     ({**ORDER, "action": "explode"}, 400, "there is no action 'explode'"),
     ({**ORDER, "node": "0"}, 400, "'disable' needs 'node'"),
     ({**ORDER, "node": True}, 400, "'disable' needs 'node'"),

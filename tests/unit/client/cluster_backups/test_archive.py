@@ -100,7 +100,7 @@ def test_a_backup_is_read_back_and_ordinary_tools_open_it(tmp_path: Path) -> Non
 def test_a_backup_that_is_cut_short_anywhere_is_refused(tmp_path: Path) -> None:
     data = archive_of({"/etc/ctdb/nodes": b"10.0.0.1\n" * 50})
     for length in range(0, len(data), 7):
-        assert refused(data[:length], tmp_path) in ("it is cut off", "it is not a backup of a cluster"), (
+        assert refused(data[:length], tmp_path) in ("it is truncated", "it is not a backup of a cluster"), (
             length
         )
 
